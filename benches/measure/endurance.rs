@@ -76,6 +76,7 @@ pub fn run() {
         cluster_id: 1,
         topology,
         server: NodeId(1),
+        shard: topology.roster().shard_of(NodeId(1)),
         incarnation: 1,
         origin: Origin::Founder,
     };

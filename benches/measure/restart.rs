@@ -28,7 +28,14 @@ fn topology(accounts: u64) -> Topology {
 }
 
 fn identity(topology: Topology) -> DirectoryIdentity {
-    DirectoryIdentity { cluster_id: 1, topology, server: ME, incarnation: 1, origin: Origin::Founder }
+    DirectoryIdentity {
+        cluster_id: 1,
+        topology,
+        server: ME,
+        shard: topology.roster().shard_of(ME),
+        incarnation: 1,
+        origin: Origin::Founder,
+    }
 }
 
 fn expected(topology: Topology) -> ExpectedIdentity {

@@ -323,7 +323,7 @@ fn hello(random: &mut SplitMix64) -> bool {
         codec::encode(hello, &mut again);
         assert_eq!(again, bytes, "two encodings of one hello");
         // It must not panic, whatever the hello claims.
-        let _ = hello.check(&Hello::new(7, topology, timeouts, NodeId(1), hello.opener));
+        let _ = hello.check(&Hello::new(7, topology, timeouts, NodeId(1), hello.opener), &topology.roster());
     }
     let others = [
         codec::decode_prefix::<(Capabilities, Option<Testimony>)>(&bytes).is_ok(),

@@ -11,6 +11,8 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+use crate::base::config::Lineups;
+use crate::base::config::Roster;
 use crate::base::config::{MovedAccounts, Timeouts, Topology, limits};
 use crate::base::types::NodeId;
 
@@ -52,7 +54,8 @@ pub mod kind {
     pub const REPORT: u8 = 7;
     /// The [`Capabilities`](super::Capabilities) of the opener, directly after its hello. A server
     /// sends this frame again to carry a testimony or a note on users, and a client program to
-    /// carry its [failures](crate::transport::admin::failures).
+    /// carry its [failures](crate::transport::admin::failures). The acceptor sends it to carry
+    /// [lineups](super::LINEUPS_TAG).
     pub const CAPABILITIES: u8 = 8;
     /// An operation for the gateway of a server, as a [`crate::net::call::Call`].
     pub(crate) const CALL: u8 = 9;
@@ -128,6 +131,8 @@ pub enum Mismatch {
     Server { wanted: NodeId, me: NodeId },
     #[error("{server} is no peer of {me} in its cluster; give both the same configuration")]
     NoPeer { server: NodeId, me: NodeId },
+    #[error("{0} has left the bank; switch it off")]
+    Retired(NodeId),
 }
 
 /// Why bytes are not a message.
@@ -157,9 +162,8 @@ impl Hello {
     }
 
     /// Checks a received hello against `own`, the hello that the acceptor would send to itself.
-    pub fn check(&self, own: &Hello) -> Result<(), Mismatch> {
+    pub fn check(&self, own: &Hello, roster: &Roster) -> Result<(), Mismatch> {
         let me = own.to;
-        let roster = own.topology.roster();
         Err(match self.opener {
             _ if self.magic != MAGIC => Mismatch::Magic,
             _ if !(OLDEST_HELLO_VERSION..=VERSION).contains(&self.version) => Mismatch::Version(self.version),
@@ -170,6 +174,7 @@ impl Hello {
                 Mismatch::Topology { theirs: self.topology, ours: own.topology }
             }
             _ if self.to != me => Mismatch::Server { wanted: self.to, me },
+            Opener::Peer { server, .. } if roster.is_retired(server) => Mismatch::Retired(server),
             Opener::Peer { server, .. } if !roster.peers_of(me).any(|peer| peer == server) => {
                 Mismatch::NoPeer { server, me }
             }
@@ -208,6 +213,17 @@ impl Capabilities {
     pub fn up_to_level(highest_level: u32) -> Capabilities {
         Capabilities { oldest_version: OLDEST_VERSION, newest_version: VERSION, highest_level }
     }
+}
+
+/// Follows the [`Capabilities`] in a frame with the lineups that the acceptor knows. Only openers
+/// of this release get one.
+pub(crate) const LINEUPS_TAG: u8 = 10;
+
+/// Decodes the acceptor's frame of capabilities. Returns its lineups, if it has any.
+pub(crate) fn decode_capabilities(payload: &[u8]) -> Result<(Capabilities, Option<Lineups>), DecodeError> {
+    let (capabilities, rest) = decode_prefix(payload)?;
+    let [LINEUPS_TAG, lineups @ ..] = rest else { return Ok((capabilities, None)) };
+    Ok((capabilities, Some(decode_prefix(lineups)?.0)))
 }
 
 /// Decodes the reason for a refusal. A server that is too old for this release cannot know the
@@ -288,7 +304,10 @@ mod tests {
     }
 
     fn refusal(version: u32) -> String {
-        hello(version).check(&hello(VERSION)).expect_err("another version").to_string()
+        hello(version)
+            .check(&hello(VERSION), &Topology::default().roster())
+            .expect_err("another version")
+            .to_string()
     }
 
     /// Every release decodes this layout, compares the version, and refuses the connection by name.

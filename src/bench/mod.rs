@@ -223,7 +223,7 @@ impl BankUnderTest {
                 init(&InitArgs { dir, topology, hosts, base_port, locks, access, config_only: false })?;
                 stop_guard = Some(StopGuard(config.clone()));
                 local::up(&config, None, None)?;
-                pids = local::pids(&place, topology.roster());
+                pids = local::pids(&place, &topology.roster());
                 connect(&config)?
             }
             Deployment::Existing(config) => connect(config)?,
@@ -347,7 +347,7 @@ fn measure(args: &BenchArgs, mut bank: BankUnderTest, stop: &AtomicBool) -> Resu
 /// have stopped.
 fn pattern(args: &BenchArgs, topology: &Topology) -> floor::Pattern {
     floor::Pattern {
-        followers: topology.roster().cluster_size() - 1,
+        followers: topology.roster().founding_size() - 1,
         accounts: topology.accounts,
         connections: args.load.clients,
         batch: args.load.batch,

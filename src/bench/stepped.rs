@@ -127,8 +127,15 @@ impl SteppedBank {
             };
             let blank = IfUnformatted::Format(context.cluster_id, Origin::Founder);
             let clock = Clock::following(elapsed_us);
-            let setup = open_log(&server_dir(data.path(), server), server, topology, None, blank)
-                .and_then(|log| prepare(server, context.clone(), Settings::default(), clock, log, resources));
+            let setup = open_log(
+                &server_dir(data.path(), server),
+                server,
+                topology,
+                topology.roster().shard_of(server),
+                None,
+                blank,
+            )
+            .and_then(|log| prepare(server, context.clone(), Settings::default(), clock, log, resources));
             servers.push(SteppedServer::new(setup.map_err(|e| io::Error::other(e.message))?)?);
         }
         let accounts = names(&topology);

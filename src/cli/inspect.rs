@@ -282,7 +282,7 @@ fn log(
         for damaged in &recovered.damaged {
             print::note(format_args!("{dir_name}/{damaged}"));
         }
-        let config = ServerConfig::new(server, topology);
+        let config = ServerConfig::of_directory(&identity);
         let loss = recovered.loss.clone();
         let is_damaged = !recovered.damaged.is_empty();
         let shard = drive::restore(config, Time::default(), 0, &mut wal, recovered)?;

@@ -89,8 +89,15 @@ pub fn node(args: NodeArgs) -> Result<Exit, CommandError> {
         // lock again.
         let _ = when_free(|| FileDisk::open(&args.data_dir));
     }
-    let (mut wal, recovered) =
-        open_log(&args.data_dir, server, topology, Some(bank_id), if_unformatted).or_usage("--data-dir")?;
+    let (mut wal, recovered) = open_log(
+        &args.data_dir,
+        server,
+        topology,
+        config.context.roster().shard_of(server),
+        Some(bank_id),
+        if_unformatted,
+    )
+    .or_usage("--data-dir")?;
     if args.hold_level.is_some() {
         wal.set_held_level(args.hold_level).or_usage("--hold-level")?;
     }
@@ -200,7 +207,7 @@ pub(super) fn configure(
     name: &str,
 ) -> Result<(NodeId, ClusterConfig, Option<ReloadedConfig>), CommandError> {
     let (mut config, file) = ReloadedConfig::open(path).map_err(CommandError::usage)?;
-    let server = config_file::server_in(config.context.roster(), name).or_usage("--server")?;
+    let server = config_file::server_in(&config.context.roster(), name).or_usage("--server")?;
     config.context.act_as(CertificateSubject::Server(server));
     if let Some(security) = config.context.security() {
         security.check().or_usage(server)?;

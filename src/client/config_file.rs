@@ -3,7 +3,7 @@
 //! All servers and clients read the same file. Each error is one line that names the file and,
 //! where possible, the line.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
@@ -12,7 +12,9 @@ use std::time::Duration;
 
 use serde::Deserialize;
 
-use crate::base::config::{AccountMap, Keep, Locks, Move, Roster, Settings, Timeouts, Topology, limits};
+use crate::base::config::{
+    AccountMap, Keep, Lineup, Lineups, Locks, Move, Roster, Settings, Timeouts, Topology, limits,
+};
 use crate::base::os::whole;
 use crate::base::types::{AccountId, NodeId, ShardId};
 use crate::net::address::{Address, are_several_machines};
@@ -66,6 +68,24 @@ struct File {
     /// The accounts that a reshard has moved, by the name of their new cluster.
     #[serde(default)]
     moved: BTreeMap<String, Vec<u64>>,
+    /// The clusters whose servers do not follow from their numbers, by their names.
+    #[serde(default)]
+    lineups: BTreeMap<String, LineupTable>,
+}
+
+/// A copy of a [`Lineup`] that its cluster has decided, or with which it was added.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct LineupTable {
+    version: u64,
+    epoch: u32,
+    members: Vec<String>,
+    #[serde(default)]
+    joining: Vec<String>,
+    #[serde(default)]
+    leaving: Vec<String>,
+    #[serde(default)]
+    retired: Vec<String>,
 }
 
 #[derive(Default, Deserialize)]
@@ -101,17 +121,28 @@ pub struct ClusterConfig {
 /// Parses the name of a server, spelled `S4` or `n4`. Accepts only the servers with which the bank
 /// was created.
 pub fn parse_server(name: &str, topology: &Topology) -> Result<NodeId, String> {
-    server_in(topology.roster(), name).map_err(|e| e.to_string())
+    server_in(&topology.roster(), name).map_err(|e| e.to_string())
 }
 
 /// Parses the name of a server of `roster`, spelled `S4` or `n4`.
-pub(crate) fn server_in(roster: Roster, name: &str) -> Result<NodeId, Fault> {
-    let digits = name.strip_prefix(['S', 's', 'N', 'n']).unwrap_or("");
-    let server = digits.parse().ok().map(NodeId).filter(|server| roster.has_server(*server));
-    let last = roster.server_count();
-    server.ok_or_else(|| {
-        Fault::new(format!("{name:?} is no server; accepted: S1 to S{last} (or n1 to n{last})"))
-    })
+pub(crate) fn server_in(roster: &Roster, name: &str) -> Result<NodeId, Fault> {
+    let last = roster.last_server().0;
+    match server_number(name) {
+        Some(server) if roster.has_server(server) => Ok(server),
+        Some(server) if roster.is_retired(server) => {
+            Err(Fault::new(format!("{server} has left the bank, and its number is not used again")))
+        }
+        _ => Err(Fault::new(format!("{name:?} is no server; accepted: S1 to S{last} (or n1 to n{last})"))),
+    }
+}
+
+fn server_number(name: &str) -> Option<NodeId> {
+    name.strip_prefix(['S', 's', 'N', 'n'])?.parse().ok().map(NodeId)
+}
+
+fn cluster_number(name: &str) -> Result<ShardId, Fault> {
+    let number = name.strip_prefix(['C', 'c']).and_then(|number| number.parse().ok());
+    number.map(ShardId).ok_or_else(|| Fault::new(format!("{name:?} is no cluster; write one such as C2")))
 }
 
 /// Why a configuration cannot be used.
@@ -217,19 +248,62 @@ fn endpoints(entry: &toml::Value) -> Result<Endpoints, Fault> {
     Ok(Endpoints { peer: needed("peer")?, client: needed("client")?, admin: given("admin")? })
 }
 
+/// Parses the lineups, and checks that no server is in two clusters.
+fn lineups(tables: &BTreeMap<String, LineupTable>, topology: &Topology) -> Result<Lineups, Fault> {
+    const REMEDY: &str = "put back the table that `bank resize`, `bank replace` or `bank add` wrote";
+    let servers = |names: &[String]| -> Result<BTreeSet<NodeId>, Fault> {
+        let parse =
+            |name: &String| server_number(name).ok_or_else(|| Fault::new(format!("{name:?} is no server")));
+        names.iter().map(parse).collect()
+    };
+
+    let mut lineups = BTreeMap::new();
+    for (name, table) in tables {
+        let shard = cluster_number(name)?;
+        let lineup = Lineup {
+            version: table.version,
+            epoch: table.epoch,
+            members: servers(&table.members)?,
+            joining: servers(&table.joining)?,
+            leaving: servers(&table.leaving)?,
+            retired: servers(&table.retired)?,
+            ..Lineup::default()
+        };
+        let is_possible = (1..=Topology::MAX_CLUSTERS).contains(&shard.0) && lineup.is_possible();
+        if !is_possible || lineups.insert(shard, lineup).is_some() {
+            return Err(Fault::new(format!("{name} is no possible cluster; {REMEDY}")));
+        }
+    }
+
+    let lineups = Lineups::from_iter(lineups);
+    let roster = topology.roster().with_lineups(lineups.clone());
+    for shard in roster.shards() {
+        if let Some(server) =
+            roster.lineup(shard).all_time().into_iter().find(|s| roster.shard_of(*s) != shard)
+        {
+            return Err(Fault::new(format!("{server} is in two clusters; {REMEDY}")));
+        }
+    }
+    Ok(lineups)
+}
+
 /// Parses the addresses of all servers. Each address may occur only once, except that a server may
 /// use the same one for peers and clients. Servers beyond those with which the bank was created
 /// form added clusters.
 fn addresses(
     servers: &BTreeMap<String, toml::Value>,
     topology: &Topology,
+    lineups: &Lineups,
 ) -> Result<BTreeMap<NodeId, Endpoints>, Fault> {
-    let listed = servers.len().div_ceil(topology.servers_per_cluster.into());
-    let roster = topology.roster().with_clusters(listed.min(Topology::MAX_CLUSTERS.into()) as u16);
+    let is_numbered =
+        |name: &&String| server_number(name).is_none_or(|server| lineups.shard_of(server).is_none());
+    let numbered = servers.keys().filter(is_numbered).count().div_ceil(topology.servers_per_cluster.into());
+    let listed = (numbered + lineups.iter().count()).min(Topology::MAX_CLUSTERS.into());
+    let roster = topology.roster().with_clusters(listed as u16).with_lineups(lineups.clone());
     let mut addresses = BTreeMap::new();
     let mut taken = BTreeMap::new();
     for (name, entry) in servers {
-        let server = server_in(roster, name)?;
+        let server = server_in(&roster, name)?;
         let endpoints = endpoints(entry).map_err(|e| Fault::within(format!("{name}:"), e))?;
         let client = (endpoints.client != endpoints.peer).then_some(&endpoints.client);
         for address in [Some(&endpoints.peer), client, endpoints.admin.as_ref()].into_iter().flatten() {
@@ -243,23 +317,28 @@ fn addresses(
         }
     }
     match roster.servers().find(|server| !addresses.contains_key(server)) {
-        Some(missing) if !topology.roster().has_server(missing) => Err(Fault::new(format!(
-            "has no address for {missing}; an added cluster has {} servers, like the others",
-            roster.cluster_size()
-        ))),
+        Some(missing) if !topology.roster().has_server(missing) && lineups.shard_of(missing).is_none() => {
+            Err(Fault::new(format!(
+                "has no address for {missing}; an added cluster has {} servers, like the others",
+                roster.founding_size()
+            )))
+        }
         Some(missing) => Err(Fault::new(format!("has no address for {missing}"))),
         None => Ok(addresses),
     }
 }
 
-/// Parses a list of servers. Its order and its duplicates mean nothing.
-fn preferred_leaders(names: &toml::Value, roster: Roster) -> Result<Vec<NodeId>, Fault> {
+/// Parses a list of servers. Its order, its duplicates and its retired servers mean nothing.
+fn preferred_leaders(names: &toml::Value, roster: &Roster) -> Result<Vec<NodeId>, Fault> {
     let no_list = || Fault::new("must be a list of servers, such as [\"S1\", \"S4\"]");
-    let mut listed = Vec::new();
+    let mut listed = BTreeSet::new();
     for name in names.as_array().ok_or_else(no_list)? {
-        listed.push(server_in(roster, name.as_str().ok_or_else(no_list)?)?);
+        let name = name.as_str().ok_or_else(no_list)?;
+        if !server_number(name).is_some_and(|server| roster.is_retired(server)) {
+            listed.insert(server_in(roster, name)?);
+        }
     }
-    Ok(roster.servers().filter(|server| listed.contains(server)).collect())
+    Ok(Vec::from_iter(listed))
 }
 
 fn clock_offset(value: &toml::Value, timeouts: &Timeouts) -> Result<Duration, Fault> {
@@ -291,8 +370,7 @@ fn account_map(moved: &BTreeMap<String, Vec<u64>>, topology: &Topology) -> Resul
     let ranges = topology.unmoved();
     let mut moves = Vec::new();
     for (name, accounts) in moved {
-        let to = name.strip_prefix(['C', 'c']).and_then(|number| number.parse().ok()).map(ShardId);
-        let to = to.ok_or_else(|| Fault::new(format!("{name:?} is no cluster; write one such as C2")))?;
+        let to = cluster_number(name)?;
         for account in accounts.iter().copied().map(AccountId) {
             moves.push(Move { account, from: ranges.home_of(account).unwrap_or(to), to });
         }
@@ -336,7 +414,9 @@ fn parse(text: &str) -> Result<(ClusterConfig, TlsSettings), Fault> {
             )));
         }
     };
-    let addresses = addresses(&file.servers, &topology).map_err(|e| Fault::within("[servers]", e))?;
+    let lineups = lineups(&file.lineups, &topology).map_err(|e| Fault::within("[lineups]", e))?;
+    let addresses =
+        addresses(&file.servers, &topology, &lineups).map_err(|e| Fault::within("[servers]", e))?;
     let host_names = &file.clients.host_names;
     if let Some(name) = host_names.iter().find(|name| format!("{name}:80").parse::<Address>().is_err()) {
         return Err(Fault::new(format!(
@@ -352,6 +432,9 @@ fn parse(text: &str) -> Result<(ClusterConfig, TlsSettings), Fault> {
     })?;
 
     let mut context = Context::new(cluster_id, topology, timeouts, addresses);
+    let with_addresses =
+        |lineup: &Lineup| Lineup { addresses: context.address_book(lineup.listed()), ..lineup.clone() };
+    context.lineups = lineups.iter().map(|(shard, lineup)| (shard, with_addresses(lineup))).collect();
     let readers = file.limits.readers;
     context.readers =
         readers.try_into().ok().filter(|count| *count <= limits::MAX_READERS).ok_or_else(|| {
@@ -362,8 +445,8 @@ fn parse(text: &str) -> Result<(ClusterConfig, TlsSettings), Fault> {
     let map = account_map(&file.moved, &topology).map_err(|e| Fault::within("[moved]", e))?;
     context.moved_accounts = map.moved().clone();
     if let Some(names) = &file.preferred_leaders {
-        context.preferred_leaders =
-            preferred_leaders(names, context.roster()).map_err(|e| Fault::within("preferred_leaders:", e))?;
+        context.preferred_leaders = preferred_leaders(names, &context.roster())
+            .map_err(|e| Fault::within("preferred_leaders:", e))?;
     }
     let has_several_clocks = are_several_machines(context.addresses.values().map(|at| at.peer.host()));
     let usual_offset = has_several_clocks.then(|| CLOCK_OFFSET_MS.into());

@@ -1,15 +1,14 @@
 //! Reloads the configuration file while a program runs.
 //!
-//! Only the addresses of other servers, the clock offset and the preferred leaders change without a
-//! restart. A file that cannot be read, is invalid or describes another bank changes nothing.
+//! Only the lineups, the addresses of other servers, the clock offset and the preferred leaders
+//! change without a restart. A file that cannot be read, is invalid or describes another bank
+//! changes nothing.
 
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::base::types::NodeId;
 use crate::client::config_file::{self, ClusterConfig};
-use crate::net::context::{Context, Endpoints};
+use crate::net::context::Context;
 use crate::net::security::reloaded::Reloaded;
 
 /// A configuration file, and its last valid contents.
@@ -47,9 +46,12 @@ impl ReloadedConfig {
         self.contents.get(read).expect("the file was valid when it was opened")
     }
 
-    /// Returns the current server addresses for a program that uses `context`.
-    pub(crate) fn addresses(&self, context: &Context) -> BTreeMap<NodeId, Endpoints> {
-        updated_addresses(context, &self.current().context)
+    /// Gives `context` the servers and the addresses that the file has now. The clusters are fixed
+    /// while a process runs, so one that was deleted from the file keeps its addresses.
+    pub(crate) fn update(&self, context: &mut Context) {
+        let current = &self.current().context;
+        context.learn(&current.lineups);
+        context.prefer_addresses(&current.addresses);
     }
 }
 
@@ -67,13 +69,4 @@ fn differing_identity_key(one: &Context, other: &Context) -> Option<&'static str
         ("[moved]", one.account_map() != other.account_map()),
     ];
     keys.into_iter().find_map(|(key, differs)| differs.then_some(key))
-}
-
-/// Returns the addresses in `current` of the servers in `used`. The roster is fixed while a process
-/// runs, so a cluster that was deleted from the file keeps its addresses.
-pub(crate) fn updated_addresses(used: &Context, current: &Context) -> BTreeMap<NodeId, Endpoints> {
-    used.addresses
-        .iter()
-        .map(|(server, at)| (*server, current.addresses.get(server).unwrap_or(at).clone()))
-        .collect()
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use crate::base::config::Lineups;
 use crate::base::config::Scope;
 use crate::base::types::{Ballot, NodeId, Reason, Session, ShardId, Time, TxnId};
 use crate::calls::op::Op;
@@ -54,6 +55,8 @@ pub enum Input {
     GiveUp(BTreeSet<u64>),
     /// The server to contact first in its shard. If the shard has no leader, this server campaigns.
     Hint(NodeId),
+    /// Some clusters may have other servers than this coordinator knows.
+    Lineups(Lineups),
     /// The complete list of the servers that are reported to be down. It only shortens the search
     /// for leaders.
     Absent(Vec<NodeId>),

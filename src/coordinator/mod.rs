@@ -136,7 +136,8 @@ impl Coordinator {
     /// Handles one input, and appends the resulting requests, answers and events to `out`.
     pub fn step(&mut self, now: Time, input: Input, out: &mut Output) {
         let Coordinator { front, driver } = self;
-        driver.dormant &= matches!(input, Input::TurnEnd | Input::Link(_) | Input::Hint(_));
+        driver.dormant &=
+            matches!(input, Input::TurnEnd | Input::Link(_) | Input::Hint(_) | Input::Lineups(_));
         let earlier_answers = out.answers.len();
         match input {
             Input::Enqueue { pipeline, tag, op } => front.enqueue(now, pipeline, tag, op, driver, out),
@@ -144,6 +145,7 @@ impl Coordinator {
             Input::Link(event) => driver.on_link_event(now, event, front, out),
             Input::GiveUp(tags) => front.give_up_overdue(now, &tags, driver, out),
             Input::Hint(server) => driver.links.of_server(server).servers.hint = server,
+            Input::Lineups(lineups) => driver.links.learn(now, &lineups),
             Input::Absent(all) => {
                 for link in driver.links.iter_mut() {
                     link.servers.note_absent(&all);

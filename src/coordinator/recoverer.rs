@@ -1,6 +1,7 @@
 //! A server's recoverer, which finishes the transactions and sessions of other coordinators (T4,
 //! T7). It is the commit machine with its driver, and has no clients.
 
+use crate::base::config::Lineups;
 use crate::base::config::{ClusterTimeouts, Limits, Roster, Timeouts, Topology};
 use crate::base::types::{Session, ShardId, Time};
 use crate::coordinator::driver::{Clients, Driver, WantedLeaders};
@@ -11,6 +12,7 @@ use crate::two_phase::{Expiry, InDoubtTxn, Request};
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum RecoveryInput {
     Link(LinkEvent),
+    Lineups(Lineups),
     Recover(InDoubtTxn),
     /// Expires a session that this server's shard has issued.
     Expire(Session, Expiry),
@@ -66,9 +68,11 @@ impl Recoverer {
     pub(crate) fn step(&mut self, now: Time, input: RecoveryInput, out: &mut Output) {
         let driver = &mut self.driver;
         let clients = &mut NoClients;
-        driver.dormant &= matches!(input, RecoveryInput::TurnEnd | RecoveryInput::Link(_));
+        driver.dormant &=
+            matches!(input, RecoveryInput::TurnEnd | RecoveryInput::Link(_) | RecoveryInput::Lineups(_));
         match input {
             RecoveryInput::Link(event) => driver.on_link_event(now, event, clients, out),
+            RecoveryInput::Lineups(lineups) => driver.links.learn(now, &lineups),
             RecoveryInput::Recover(txn) => {
                 for shard in &txn.participants {
                     driver.links.extend_to(*shard, now);

@@ -3,6 +3,7 @@
 //! A server that continues from a snapshot never computes the events before it. A snapshot
 //! therefore waits until these events would survive the loss of any minority of the disks.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use smallvec::SmallVec;
@@ -16,23 +17,41 @@ pub(super) struct SyncProgress {
     pub locally_synced: u64,
     /// The position that a waiting snapshot needs.
     pub wanted: u64,
-    /// The highest synced position that each peer has reported.
+    /// The highest synced position that each other member has reported.
     peers: VecMap<NodeId, u64>,
+    /// How many of them make a majority with this server, which need not be a member.
+    needed: usize,
     interval: Duration,
     due: Time,
 }
 
 impl SyncProgress {
     pub(super) fn new(peers: impl Iterator<Item = NodeId>, interval: Duration) -> SyncProgress {
-        let peers = peers.map(|peer| (peer, 0)).collect();
-        SyncProgress { locally_synced: 0, wanted: 0, peers, interval, due: Time::default() }
+        let peers: VecMap<NodeId, u64> = peers.map(|peer| (peer, 0)).collect();
+        SyncProgress {
+            locally_synced: 0,
+            wanted: 0,
+            needed: peers.len().div_ceil(2),
+            peers,
+            interval,
+            due: Time::default(),
+        }
+    }
+
+    /// Counts the syncs of these members from now on (M1).
+    pub(super) fn set_members(&mut self, me: NodeId, members: &BTreeSet<NodeId>) {
+        let others = members.iter().filter(|member| **member != me);
+        self.peers = others.map(|peer| (*peer, self.peers.get(peer).copied().unwrap_or(0))).collect();
+        self.needed = members.len() / 2 + usize::from(!members.contains(&me));
     }
 
     /// The position that a majority has synced, this server included.
     pub(super) fn position(&self) -> u64 {
         let mut reports: SmallVec<u64, 8> = self.peers.values().copied().collect();
         reports.sort_unstable();
-        reports.get(reports.len() / 2).map_or(self.locally_synced, |report| self.locally_synced.min(*report))
+        reports
+            .get(reports.len() - self.needed)
+            .map_or(self.locally_synced, |report| self.locally_synced.min(*report))
     }
 
     /// Records that `peer` has synced its journal up to the position `synced`.

@@ -140,6 +140,14 @@ impl Fetcher {
         }
     }
 
+    /// Replaces the servers to ask. Those that stay keep their order.
+    pub(super) fn set_sources(&mut self, sources: impl Iterator<Item = NodeId>) {
+        let mut added = Vec::from_iter(sources);
+        self.sources.retain(|source| added.contains(source));
+        added.retain(|source| !self.sources.contains(source));
+        self.sources.extend(added);
+    }
+
     /// The time at which [`Fetcher::fetch`] has work on a gap, unless a message arrives earlier.
     pub(super) fn due(&self) -> Time {
         self.chunks.deadline().unwrap_or_default().max(self.not_before)

@@ -41,6 +41,8 @@ pub(super) enum KeeperJob {
     /// Make the earlier writes durable, on this server and on a majority of the cluster.
     Sync,
     Message(NodeId, Value),
+    /// The server has these peers from now on, and its cluster these members.
+    Servers(Vec<NodeId>, BTreeSet<NodeId>),
     /// A read has failed. Verify the file of the event, or discard the sorted run so that it is
     /// rebuilt.
     Check(ReadFailure),
@@ -123,9 +125,9 @@ impl<D: Disk + Clone> Keeper<D> {
     ) -> io::Result<Keeper<D>> {
         // The server also asks itself: its damaged copy may have exactly the events that the others
         // are missing.
-        let sources = shard.topology().roster().peers_of(shard.id()).chain([shard.id()]).collect();
+        let sources = shard.roster().peers_of(shard.id()).chain([shard.id()]).collect();
         files::remove_unfinished(disk)?;
-        let stagger = Stagger::of(shard.topology().roster(), shard.id());
+        let stagger = Stagger::of(shard.roster(), shard.id());
         Ok(Keeper {
             me: shard.id(),
             stagger,
@@ -139,10 +141,7 @@ impl<D: Disk + Clone> Keeper<D> {
             garbled: BTreeSet::new(),
             messages: Vec::new(),
             read_failures: BTreeSet::new(),
-            durable: SyncProgress::new(
-                shard.topology().roster().peers_of(shard.id()),
-                shard.timeouts().heartbeat(),
-            ),
+            durable: SyncProgress::new(shard.roster().peers_of(shard.id()), shard.timeouts().heartbeat()),
             published: None,
             census: Census::default(),
             warming: Warming::new(shard.limits().cached_journal_bytes),
@@ -231,6 +230,10 @@ impl<D: Disk + Clone> Keeper<D> {
             }
             KeeperJob::Sync => self.writes.push_back(QueuedWrite::Sync),
             KeeperJob::Message(from, bytes) => self.messages.push((from, bytes)),
+            KeeperJob::Servers(peers, members) => {
+                self.fetcher.set_sources(peers.into_iter().chain([self.me]));
+                self.durable.set_members(self.me, &members);
+            }
             KeeperJob::Check(ReadFailure::Event(position)) => _ = self.read_failures.insert(position),
             KeeperJob::Check(ReadFailure::Run(bad)) => self.index.discard_from(bad),
             KeeperJob::Warm => self.warming.note_query(),

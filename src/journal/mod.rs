@@ -192,7 +192,8 @@ impl<D: Disk> Journal<D> {
         let events = (!orders.chunks.is_empty()).then_some(KeeperJob::Write(orders.chunks, orders.listed));
         let writes = events.into_iter().chain(orders.syncs.then_some(KeeperJob::Sync));
         let messages = orders.messages.into_iter().map(|(from, bytes)| KeeperJob::Message(from, bytes));
-        for job in writes.chain(messages) {
+        let servers = orders.servers.map(|(peers, members)| KeeperJob::Servers(peers, members));
+        for job in servers.into_iter().chain(writes).chain(messages) {
             // A keeper that ended after a failure has queued its error, which the next call
             // returns.
             if self.jobs.send(job).is_err() && self.updates.is_empty() {

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::base::codec::{Hello, Opener};
-use crate::base::config::{AccountMap, MovedAccounts, Placement, Roster, Timeouts, Topology};
+use crate::base::config::{
+    AccountMap, AddressBook, Lineups, MovedAccounts, Placement, Roster, Timeouts, Topology,
+};
 use crate::base::types::NodeId;
 use crate::net::address::Address;
 use crate::net::security::Security;
@@ -21,7 +23,10 @@ pub struct Context {
     /// clusters.
     pub topology: Topology,
     pub timeouts: Timeouts,
+    /// The addresses of all listed servers.
     pub addresses: BTreeMap<NodeId, Endpoints>,
+    /// The clusters whose servers do not follow from their numbers.
+    pub lineups: Lineups,
     /// The TLS settings for connections with the servers; `None` if they are not encrypted.
     pub security: Option<Arc<Security>>,
     /// The value of `open_to_network`.
@@ -60,6 +65,16 @@ impl Endpoints {
         [&self.peer, &self.client].into_iter().chain(&self.admin)
     }
 
+    /// Parses an entry of an [`AddressBook`].
+    fn parse(texts: &[String]) -> Option<Endpoints> {
+        let mut addresses = texts.iter().map(|text| text.parse().ok());
+        Some(Endpoints {
+            peer: addresses.next()??,
+            client: addresses.next()??,
+            admin: addresses.next().flatten(),
+        })
+    }
+
     /// The command that connects `redis-cli` to this server, if the bank needs no TLS or login.
     pub(crate) fn redis_cli(&self) -> String {
         match self.client.host() {
@@ -83,8 +98,47 @@ impl Context {
 
     /// All clusters that have addresses: those with which the bank was created, and the added ones.
     pub fn roster(&self) -> Roster {
-        let servers = self.addresses.last_key_value().map_or(0, |(last, _)| last.0);
-        self.topology.roster().with_clusters(servers / self.topology.servers_per_cluster)
+        let last = self.addresses.keys().rfind(|server| self.lineups.shard_of(**server).is_none());
+        let clusters = last.map_or(0, |last| last.0 / self.topology.servers_per_cluster);
+        self.topology.roster().with_clusters(clusters).with_lineups(self.lineups.clone())
+    }
+
+    /// Takes those of `lineups` that are newer than its own, with the addresses of their new
+    /// servers. Returns whether there were any.
+    pub fn learn(&mut self, lineups: &Lineups) -> bool {
+        let mut roster = self.roster();
+        if !roster.learn(lineups) {
+            return false;
+        }
+
+        for (_, lineup) in
+            roster.lineups().iter().filter(|(shard, new)| self.lineups.get(*shard) != Some(new))
+        {
+            // The addresses of older servers may differ from host to host.
+            let is_new =
+                |server: &NodeId| lineup.joining.contains(server) || !self.addresses.contains_key(server);
+            let new = lineup.addresses.iter().filter(|(server, _)| is_new(server));
+            let parsed =
+                Vec::from_iter(new.filter_map(|(server, at)| Some((*server, Endpoints::parse(at)?))));
+            self.addresses.extend(parsed);
+        }
+        self.addresses.retain(|server, _| roster.has_server(*server));
+        self.lineups = roster.lineups().clone();
+        true
+    }
+
+    /// Takes the addresses that a newer configuration file has for the listed servers.
+    pub(crate) fn prefer_addresses(&mut self, addresses: &BTreeMap<NodeId, Endpoints>) {
+        let roster = self.roster();
+        let listed = addresses.iter().filter(|(server, _)| roster.has_server(**server));
+        self.addresses.extend(listed.map(|(server, at)| (*server, at.clone())));
+    }
+
+    /// Returns the addresses of `servers` in the form that a lineup stores.
+    pub fn address_book(&self, servers: impl IntoIterator<Item = NodeId>) -> AddressBook {
+        let texts =
+            |server| Some((server, self.addresses.get(&server)?.all().map(Address::to_string).collect()));
+        servers.into_iter().filter_map(texts).collect()
     }
 
     /// The hosts of all servers, and their aliases.

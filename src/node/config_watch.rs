@@ -7,7 +7,7 @@ use crossbeam::channel::{RecvTimeoutError, Sender, bounded};
 
 use crate::base::types::NodeId;
 use crate::client::config_file::ClusterConfig;
-use crate::client::config_reload::{ReloadedConfig, updated_addresses};
+use crate::client::config_reload::ReloadedConfig;
 use crate::net::security::reloaded::RELOAD_INTERVAL;
 use crate::transport::admin::config_changes::ConfigState;
 use crate::transport::admin::findings::{Finding, FindingKind};
@@ -23,7 +23,7 @@ impl ReloadedConfig {
     /// Returns the addresses to use and the findings to report.
     fn compare_with(&self, me: NodeId, started: &ClusterConfig) -> ConfigState {
         let current = self.current();
-        let mut addresses = updated_addresses(&started.context, &current.context);
+        let mut addresses = current.context.addresses.clone();
         addresses.insert(me, started.context.addresses[&me].clone());
         let preferred_leaders = current.context.preferred_leaders.clone();
         let (refusal, failed_reloads) = self.contents.refusal();
@@ -41,7 +41,16 @@ impl ReloadedConfig {
             findings.push(Finding::new(FindingKind::RestartNeeded, text));
         }
         let clock_offset = current.context.clock_offset;
-        ConfigState { addresses, preferred_leaders, clock_offset, findings, listed_clusters, failed_reloads }
+        let lineups = current.context.lineups.clone();
+        ConfigState {
+            addresses,
+            lineups,
+            preferred_leaders,
+            clock_offset,
+            findings,
+            listed_clusters,
+            failed_reloads,
+        }
     }
 
     /// Starts a thread that checks the file, the certificates and the users every second, so that
@@ -59,6 +68,7 @@ impl ReloadedConfig {
             let listed_clusters = started.context.roster().clusters();
             let mut reported = Arc::new(ConfigState {
                 addresses,
+                lineups: started.context.lineups.clone(),
                 preferred_leaders: started.context.preferred_leaders.clone(),
                 clock_offset: started.context.clock_offset,
                 findings: Vec::new(),
@@ -94,9 +104,9 @@ fn needs_restart(me: NodeId, started: &ClusterConfig, current: &ClusterConfig) -
     let parts = [
         (
             "this server's own address",
-            started.context.addresses.get(&me) != current.context.addresses.get(&me),
+            current.context.addresses.get(&me).is_some_and(|own| *own != started.context.addresses[&me]),
         ),
-        ("the list of clusters", started.context.roster() != current.context.roster()),
+        ("the list of clusters", started.context.roster().clusters() != current.context.roster().clusters()),
         ("allow_admin", started.allow_admin != current.allow_admin),
         ("locks", old.locks != new.locks),
         ("tls", old_tls.map(|tls| tls.is_required()) != new_tls.map(|tls| tls.is_required())),
@@ -119,7 +129,9 @@ fn needs_restart(me: NodeId, started: &ClusterConfig, current: &ClusterConfig) -
 }
 
 fn log_changes(me: NodeId, before: &ConfigState, news: &ConfigState) {
-    for (server, at) in news.addresses.iter().filter(|(server, at)| before.addresses[server] != **at) {
+    let has_moved =
+        |server: &NodeId| before.addresses.get(server).is_some_and(|old| *old != news.addresses[server]);
+    for (server, at) in news.addresses.iter().filter(|(server, _)| has_moved(server)) {
         log::info!("{me} looks for {server} at {} (peers) and {} (clients) from now on", at.peer, at.client);
     }
     if before.clock_offset != news.clock_offset {

@@ -142,7 +142,9 @@ impl Handshake {
         login: &Login,
         hello: &Hello,
     ) -> Result<ConnectionRole, Rejection> {
-        hello.check(&context.hello(self.me, hello.opener)).map_err(|mismatch| explain(mismatch, context))?;
+        hello
+            .check(&context.hello(self.me, hello.opener), &context.roster())
+            .map_err(|mismatch| explain(mismatch, context))?;
         match (hello.opener, audience) {
             (Opener::Peer { .. }, Some(Audience::Clients)) => {
                 Err(Rejection::WrongListener { who: "servers of its cluster", address: "peer" })

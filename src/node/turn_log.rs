@@ -20,6 +20,7 @@ use crate::transport::admin::activity::{Sample, Samples, Tally};
 use crate::transport::admin::failures::Failures;
 use crate::transport::admin::findings::{Finding, FindingKind};
 use crate::transport::admin::growth::GrowthStatus;
+use crate::transport::admin::status::LineupStatus;
 use crate::transport::admin::status::{
     ClockDifferences, JournalStatus, Pace, ServerRole, Status, VolumeStatus, Won, awaited_servers_message,
 };
@@ -413,6 +414,7 @@ impl StatusPublisher {
         status.error_replies = state.error_replies;
         status.accounts = bank.total_accounts();
         status.own_accounts = bank.own_accounts();
+        status.lineup = LineupStatus::of(shard);
         let figures = status.ledger.get_or_insert_default();
         figures.accounts = bank.ledger().opened_accounts();
         figures.keys = bank.ledger().remembered_keys() as u64;

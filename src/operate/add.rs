@@ -63,6 +63,7 @@ pub fn add(args: &AddArgs) -> Result<String, CommandError> {
             .about(path.display())
     })?;
     let config = config_file::check(path, &text).map_err(CommandError::usage)?;
+    let roster = config.context.roster();
     let data = args.data_dir.as_deref().or(path.parent()).unwrap_or(Path::new(""));
     let mut dirs = servers.iter().map(|server| server_dir(data, *server));
     if let Some(dir) = dirs.find(|dir| dir.exists()) {
@@ -75,7 +76,7 @@ pub fn add(args: &AddArgs) -> Result<String, CommandError> {
     let copy = path.with_extension(format!("before-{}.toml", cluster(args.cluster)));
     durable::copy(path, &copy).or_usage(cannot_be("written", &copy))?;
     if !args.config_only {
-        format_founders(data, context.cluster_id, context.topology, servers.iter().copied())?;
+        format_founders(data, context.cluster_id, context.topology, &roster, servers.iter().copied())?;
     }
     replace(path, &text).or_usage(cannot_be("written", path))?;
     Ok(format!(
@@ -109,7 +110,7 @@ fn check_cluster_number(args: &AddArgs, context: &Context) -> Result<(), Command
 /// configuration does not use on its host.
 fn server_lines(args: &AddArgs, context: &Context) -> Result<String, CommandError> {
     let first = &context.addresses[&NodeId(1)];
-    let size = context.roster().cluster_size();
+    let size = context.roster().founding_size();
     if args.hosts.is_empty() && !is_local(first.peer.host()) {
         return Err(CommandError::usage(
             "the bank runs on named hosts; name those of the new servers with --host",
@@ -182,7 +183,7 @@ fn next_steps(args: &AddArgs, context: &Context) -> String {
     if !args.config_only && args.hosts.iter().all(|host| is_local(host)) {
         let data = args.data_dir.as_ref().map_or(String::new(), |dir| format!(" --data-dir {}", quoted(dir)));
         // A cluster of one server cannot restart without an outage.
-        let stop = if context.roster().cluster_size() == 1 { "down" } else { "restart" };
+        let stop = if context.roster().founding_size() == 1 { "down" } else { "restart" };
         return format!(
             "Restart the running servers, and start the new ones:\n  bank {stop} {bank}{data} && bank up {bank}{data}\n{split}"
         );

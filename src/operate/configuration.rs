@@ -69,7 +69,7 @@ pub(crate) fn advise_start(context: &Context, config: &Path) -> String {
 /// Fails if a running server reports that a cluster has joined the bank, and the configuration does
 /// not list that cluster (G2).
 pub(crate) fn check_clusters(context: &Context, path: &Path) -> Result<(), CommandError> {
-    let outdated = outdated_file(context.roster(), poll::ask_all(context).values().flatten());
+    let outdated = outdated_file(&context.roster(), poll::ask_all(context).values().flatten());
     outdated.map_or(Ok(()), |why| Err(CommandError::usage(why).about(path.display())))
 }
 

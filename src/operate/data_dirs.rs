@@ -53,6 +53,7 @@ pub(crate) fn read_shard_and_memory(dir: &Path) -> Result<(Shard, Memory), Stora
         Wal::open(disk, ExpectedIdentity { cluster_id: Some(cluster_id), topology, server })?;
     let (reincarnation, bytes) = wal.witness_memory();
     let memory = Memory::decode(reincarnation, bytes);
-    let shard = drive::restore(ServerConfig::new(server, topology), Time::default(), 0, &mut wal, recovered)?;
+    let config = ServerConfig::of_directory(wal.identity());
+    let shard = drive::restore(config, Time::default(), 0, &mut wal, recovered)?;
     Ok((shard, memory))
 }

@@ -3,6 +3,7 @@
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
+use crate::base::config::Roster;
 use crate::base::config::{Locks, Topology};
 use crate::base::os::durable;
 use crate::base::types::{NodeId, Origin};
@@ -77,8 +78,14 @@ pub fn init(args: &InitArgs) -> Result<String, CommandError> {
     durable::create(&path, 0o666, |mut file| file.write_all(text.as_bytes()))
         .or_usage(cannot_be("created", &path))?;
     if !args.config_only {
-        format_founders(&args.dir, cluster_id, args.topology, args.topology.roster().servers())
-            .inspect_err(|_| remove_unfinished(args, &path))?;
+        format_founders(
+            &args.dir,
+            cluster_id,
+            args.topology,
+            &args.topology.roster(),
+            args.topology.roster().servers(),
+        )
+        .inspect_err(|_| remove_unfinished(args, &path))?;
     }
     let mut secrets = String::new();
     if args.is_secured() {
@@ -118,6 +125,7 @@ pub(super) fn format_founders(
     data: &Path,
     cluster_id: u128,
     topology: Topology,
+    roster: &Roster,
     servers: impl Iterator<Item = NodeId>,
 ) -> Result<(), CommandError> {
     let format = |server| {
@@ -127,6 +135,7 @@ pub(super) fn format_founders(
             cluster_id,
             topology,
             server,
+            shard: roster.shard_of(server),
             incarnation: rand::random(),
             origin: Origin::Founder,
         };

@@ -35,7 +35,7 @@ type Statuses = VecMap<NodeId, StatusResult>;
 /// The server is not ready, its cluster has no leader, or the leader cannot hand over.
 pub fn lead(path: &Path, name: &str) -> Result<String, CommandError> {
     let context = &configuration::load(path)?.context;
-    let server = server_in(context.roster(), name).map_err(CommandError::usage)?;
+    let server = server_in(&context.roster(), name).map_err(CommandError::usage)?;
     let shard = context.roster().shard_of(server);
     let name = cluster(shard);
     let leader_in = |statuses: &Statuses| {
@@ -76,7 +76,7 @@ pub fn lead(path: &Path, name: &str) -> Result<String, CommandError> {
 pub fn raise_level(path: &Path, is_confirmed: bool) -> Result<String, CommandError> {
     let context = &configuration::load(path)?.context;
     let statuses = poll::ask_all(context);
-    if let Some(why) = outdated_file(context.roster(), statuses.values().flatten()) {
+    if let Some(why) = outdated_file(&context.roster(), statuses.values().flatten()) {
         return Err(CommandError::usage(why));
     }
     for server in context.roster().servers() {

@@ -15,7 +15,7 @@ impl Replica {
     pub(crate) fn note_absent(&mut self, now: Time, absent: &[NodeId], out: &mut Output) {
         let absent: Vec<NodeId> = self.peers().into_iter().filter(|peer| absent.contains(peer)).collect();
         self.heard.retain(|peer, _| !absent.contains(peer));
-        if self.servers.len() - absent.len() < self.majority() {
+        if self.members().iter().filter(|member| !absent.contains(member)).count() < self.majority() {
             self.step_down(now, "an operator reports that a majority is down", out);
             return self.election.give_up_on_majority(now);
         }

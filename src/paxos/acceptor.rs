@@ -12,12 +12,35 @@ use crate::paxos::replica::{Replica, Role};
 impl Replica {
     /// Promises a higher ballot, which ends any role in a lower one.
     pub(super) fn promise(&mut self, now: Time, ballot: Ballot, out: &mut Output) {
+        self.raise_promise(now, ballot, out);
+        self.record_promise(out);
+    }
+
+    /// Promises a ballot that a decided entry implies, so a full disk may delay the record.
+    pub(super) fn promise_implicitly(&mut self, now: Time, ballot: Ballot, out: &mut Output) {
+        self.raise_promise(now, ballot, out);
+        if self.can_promise(out) {
+            self.record_promise(out);
+        } else {
+            self.membership.promise_unsaved = true;
+        }
+    }
+
+    pub(super) fn record_promise(&mut self, out: &mut Output) {
+        // M3: the disk learns of a switch before it holds a promise of the new epoch.
+        if self.promised.epoch() > 0 && self.saved < self.decided {
+            out.records.push(Record::Decided(self.decided));
+            self.saved = self.decided;
+        }
+        out.records.push(Record::Promise(self.promised));
+    }
+
+    fn raise_promise(&mut self, now: Time, ballot: Ballot, out: &mut Output) {
         assert!(ballot > self.promised, "P1: a promise is never lowered");
         self.step_down(now, "another server was promised a higher ballot", out);
         self.promised = ballot;
         self.position = self.decided;
         self.election.forget_leader();
-        out.records.push(Record::Promise(ballot));
         out.events.push(Event::Promised { ballot });
         self.reset_deadline(now);
     }
@@ -96,7 +119,7 @@ impl Replica {
         out.after.push((from, Message::HeartbeatReply(reply)));
     }
 
-    fn follow(&mut self, now: Time, leader: NodeId) {
+    pub(super) fn follow(&mut self, now: Time, leader: NodeId) {
         assert!(leader != self.me, "P2: a leader accepts its own proposals directly");
         self.role = Role::Follower;
         self.election.hear_leader(now, leader);

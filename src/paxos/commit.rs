@@ -55,14 +55,20 @@ impl Replica {
     }
 
     /// Decides the next slot. If its value readmits servers, their new disks vote from here on
-    /// (W3).
+    /// (W3). If it changes the members, this server's ballot ends (M2).
     fn decide_next(&mut self, now: Time, out: &mut Output) {
         let next = self.decided.next();
         let (_, value) = self.log.get(next).expect("P2: a decided slot has its value in the log");
         let rejoined = self.membership.rejoins_in(value);
+        let lineups = self.membership.lineups_in(value);
         self.decided = next;
         for (server, rejoined) in rejoined {
             self.readmit(now, server, rejoined, out);
+        }
+        for lineup in lineups {
+            if lineup.follows(self.lineup().version) {
+                self.adopt(now, lineup, out);
+            }
         }
     }
 }

@@ -25,8 +25,9 @@ pub struct Direction {
 }
 
 impl Direction {
-    pub(crate) fn lacks_majority(&self, shard: ShardId, roster: Roster) -> bool {
-        roster.servers_of(shard).filter(|server| self.absent.contains(server)).count() > roster.spare()
+    pub(crate) fn lacks_majority(&self, shard: ShardId, roster: &Roster) -> bool {
+        roster.members_of(shard).filter(|server| self.absent.contains(server)).count()
+            > roster.spare_of(shard)
     }
 }
 

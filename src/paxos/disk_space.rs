@@ -144,7 +144,9 @@ impl Replica {
     }
 
     pub(super) fn can_promise(&self, out: &Output) -> bool {
-        RECORD_BYTES <= self.bytes_left(out)
+        // M3: after a switch, a promise may need a record of the decided slot.
+        let records = if self.lineup().epoch > 0 { 2 } else { 1 };
+        records * RECORD_BYTES <= self.bytes_left(out)
     }
 
     /// Whether there is space for new work.
@@ -199,7 +201,7 @@ impl Replica {
     fn spaces_of_others(&self, now: Time) -> impl Iterator<Item = u64> {
         let leader = if let Role::Leader(leader) = &self.role { Some(leader) } else { None };
         let others =
-            leader.into_iter().flat_map(|leader| &leader.progress).filter(|(server, _)| **server != self.me);
+            leader.into_iter().flat_map(|leader| leader.members()).filter(|(server, _)| **server != self.me);
         let heard = others.filter(move |(_, progress)| now.since(progress.heard) < self.timeouts.election());
         heard.map(|(_, progress)| progress.space.unwrap_or(u64::MAX))
     }

@@ -18,6 +18,7 @@ use crate::paxos::replica::{Replica, Role};
 impl Replica {
     /// Starts phase 1: picks a ballot above all that this server has seen, and sends `Prepare`.
     pub(crate) fn campaign(&mut self, now: Time, out: &mut Output) {
+        assert!(self.may_lead(), "M1: only a member of the latest known epoch campaigns");
         if !self.can_promise(out) {
             out.events.push(Event::NoSpace { what: "a promise to itself" });
             return;
@@ -49,6 +50,9 @@ impl Replica {
             leader.progress_of(from).last_old_vote.0 = m.last_vote();
         }
 
+        if !self.is_member(from) {
+            return;
+        }
         let Role::Candidate { promises, fetching } = &mut self.role else { return };
         if m.loss.is_some() {
             self.reported_decided = self.reported_decided.max(m.known_decided());
@@ -141,7 +145,11 @@ impl Replica {
         }
         // The leader's own acknowledgement follows as a message to itself, once it is durable.
         progress.insert(self.me, Progress::new(now, None));
+        for (server, progress) in &mut progress {
+            progress.is_member = self.is_member(*server);
+        }
 
+        self.epochs.last_switch = Slot::ZERO;
         self.position = self.decided;
         while self.position < phase1_end {
             let slot = self.position.next();
@@ -177,8 +185,8 @@ impl Replica {
     }
 
     /// Gives up a ballot, because an acceptor has promised a higher one.
-    pub(super) fn on_refuse(&mut self, now: Time, m: Refuse, out: &mut Output) {
-        self.election.hear_ballot(m.promised);
+    pub(super) fn on_refuse(&mut self, now: Time, from: NodeId, m: Refuse, out: &mut Output) {
+        self.hear_ballot(now, from, m.promised, out);
         if m.ballot != self.promised || m.promised <= m.ballot {
             return;
         }

@@ -1,5 +1,5 @@
-//! Fetches decided slots, for a candidate that lacks some, and for a learner (a server that does
-//! not vote, W3).
+//! Fetches decided slots, for a candidate that lacks some, for a learner (a server that does not
+//! vote, W3), and for a server that has missed a switch (M3).
 //!
 //! An answer may take longer than many heartbeats. A learner therefore has one request outstanding,
 //! and repeats it only after a timeout that adapts to its link (Q7).
@@ -23,7 +23,7 @@ impl Replica {
     /// Stores the decided slots that another server has sent.
     pub(super) fn on_entries(&mut self, now: Time, from: NodeId, m: Entries, out: &mut Output) {
         self.restore_entry(now, &m, out);
-        if !matches!(self.role, Role::Candidate { .. }) && self.is_voter() {
+        if self.is_leader() || !matches!(self.role, Role::Candidate { .. }) && !self.needs_entries() {
             return;
         }
 
@@ -54,7 +54,7 @@ impl Replica {
         }
         out.events.push(Event::CaughtUp { from, decided: self.decided });
         self.end_fetch(now);
-        if !self.is_voter() && self.decided < self.membership.known {
+        if !self.is_voter() && self.decided < self.membership.known || self.lacks_switch() {
             self.fetch_as_learner(now, Some(from), out);
         }
         self.continue_campaign(now, out);

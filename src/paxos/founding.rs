@@ -64,7 +64,7 @@ impl Replica {
 
     /// Whether this server campaigns and promises for a new bank, although it is no voter.
     pub(super) fn may_found(&self) -> bool {
-        self.is_blank() && self.membership.is_founding_allowed
+        self.is_blank() && self.membership.is_founding_allowed && self.is_member(self.me)
     }
 
     /// Whether this server knows of no bank, and no operator has allowed it to found one.
@@ -94,7 +94,7 @@ impl Replica {
         }
         let waits = self.election.has_searched(now, timeout) && self.may_found();
         let silent = |peer: &NodeId| waits && !self.is_heard(now, *peer, timeout);
-        self.peers().into_iter().filter(silent).collect()
+        self.other_members().filter(silent).collect()
     }
 
     /// Returns the disks in the founding entry, if this server has accepted one and does not know
@@ -148,7 +148,7 @@ impl Replica {
     /// The disks that a founding entry names, or `None` for any other value.
     fn founders(&self, value: &Value) -> Option<Vec<(NodeId, Rejoined)>> {
         let disks = self.membership.rejoins_in(value);
-        (disks.len() == self.servers.len()).then_some(disks)
+        (disks.len() == self.members().len()).then_some(disks)
     }
 
     fn is_among(&self, disks: &[(NodeId, Rejoined)]) -> bool {
@@ -176,7 +176,7 @@ impl Replica {
             !self.membership.is_valid_disk(server, disk) || listed.iter().any(names_another)
         };
         let founding = votes.get(&FIRST).is_some_and(|(_, value)| self.founders(value).is_some());
-        let all = promises.len() == self.servers.len();
+        let all = promises.len() == self.members().len();
         let mut valid = VecMap::new();
         for (server, promise) in promises {
             let counts = match founding {
@@ -198,7 +198,7 @@ impl Replica {
         let Role::Candidate { promises, .. } = &self.role else { return };
         let knows_no_bank = promises.values().all(|promise| promise.known_decided() < FIRST)
             && choose(promises, Slot::ZERO, self.majority()) == (VecMap::new(), None);
-        if promises.len() < self.servers.len() || !knows_no_bank {
+        if promises.len() < self.members().len() || !knows_no_bank {
             return;
         }
         let promises = promises.clone();

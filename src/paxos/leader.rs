@@ -24,6 +24,8 @@ use crate::paxos::message::ForgottenVotes;
 /// The progress of one server. A leader also keeps one for itself.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Progress {
+    /// Whether the server counts towards majorities. That stays the same throughout a ballot (M2).
+    pub is_member: bool,
     /// Every slot up to this one is accepted in this ballot, or decided. `None` until the server
     /// has reported a position.
     pub acked: Option<Slot>,
@@ -68,6 +70,7 @@ impl Progress {
     /// The initial view of a server: the position from its promise, if there is one.
     pub(crate) fn new(now: Time, acked: Option<Slot>) -> Progress {
         Progress {
+            is_member: true,
             acked,
             sent: acked.unwrap_or(Slot::ZERO),
             in_flight: Incidental::default(),
@@ -111,6 +114,11 @@ impl Leader {
         self.progress.get_mut(&server).expect("a leader tracks every server of its cluster")
     }
 
+    /// The progress of the servers that count (M1).
+    pub(super) fn members(&self) -> impl Iterator<Item = (&NodeId, &Progress)> {
+        self.progress.iter().filter(|(_, progress)| progress.is_member)
+    }
+
     /// Lets the followers wait longer for what they lack, because the leader advances without that.
     pub(crate) fn restart_notify_delays(&mut self) {
         for progress in self.progress.values_mut() {
@@ -128,32 +136,32 @@ impl Leader {
         };
         let (race, _) = self.race;
         let quick = |p: &Progress| race > Slot::ZERO && p.raced.0 == race && p.raced.1 <= delay;
-        let others = self.progress.iter().filter(|(id, _)| **id != me);
+        let others = self.members().filter(|(id, _)| **id != me);
         others.filter(|(id, p)| quick(p) && rank(**id) < rank(follower)).count() + 1 >= majority
     }
 
     /// The highest slot that a majority has accepted in this ballot.
     pub(crate) fn majority_position(&self, majority: usize) -> Slot {
-        nth_highest(self.progress.values().map(|p| p.acked.unwrap_or(Slot::ZERO)), majority)
+        nth_highest(self.members().map(|(_, p)| p.acked.unwrap_or(Slot::ZERO)), majority)
     }
 
     /// The highest heartbeat round that a majority has echoed. The leader counts as having echoed
     /// all rounds.
     pub(crate) fn confirmed_round(&self, me: NodeId, majority: usize) -> u64 {
-        let echoes = self.progress.iter().map(|(id, p)| if *id == me { self.round } else { p.echoed });
+        let echoes = self.members().map(|(id, p)| if *id == me { self.round } else { p.echoed });
         nth_highest(echoes, majority)
     }
 
     /// Check-quorum: whether a majority, this server included, answered within `timeout`.
     pub(crate) fn hears_majority(&self, me: NodeId, majority: usize, now: Time, timeout: Duration) -> bool {
         let hears = |(id, p): (&NodeId, &Progress)| *id == me || now.since(p.heard) < timeout;
-        self.progress.iter().filter(|entry| hears(*entry)).count() >= majority
+        self.members().filter(|entry| hears(*entry)).count() >= majority
     }
 
     /// The latest time since which this leader has heard from each server of some majority. The
     /// leader counts as heard `now`.
     pub(crate) fn majority_heard(&self, me: NodeId, majority: usize, now: Time) -> Time {
-        nth_highest(self.progress.iter().map(|(id, p)| if *id == me { now } else { p.heard }), majority)
+        nth_highest(self.members().map(|(id, p)| if *id == me { now } else { p.heard }), majority)
     }
 
     /// W2: whether some server may have forgotten votes of this ballot, while a majority that
@@ -165,7 +173,7 @@ impl Leader {
         now: Time,
         timeout: Duration,
     ) -> bool {
-        let others = self.progress.iter().filter(|(id, p)| **id != me && now.since(p.heard) < timeout);
+        let others = self.members().filter(|(id, p)| **id != me && now.since(p.heard) < timeout);
         let said: Vec<ForgottenVotes> = others.filter_map(|(_, p)| p.forgotten_votes).collect();
         let sure = said.iter().filter(|forgotten_votes| **forgotten_votes == ForgottenVotes::None).count();
         said.contains(&ForgottenVotes::OfThisBallot) && 1 + sure >= majority

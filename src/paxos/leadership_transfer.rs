@@ -6,7 +6,7 @@
 //! purpose is to protect a healthy leader. Safety does not depend on this mechanism: a lost or
 //! repeated message only delays a campaign or causes another one.
 
-use crate::base::types::{NodeId, Slot, Time};
+use crate::base::types::{Ballot, NodeId, Slot, Time};
 use crate::paxos::message::{ForgottenVotes, Message};
 use crate::paxos::output::{Event, Output};
 use crate::paxos::replica::{Replica, Role};
@@ -53,6 +53,7 @@ impl Replica {
         let able = leader.progress.iter().filter(|(server, progress)| {
             let heard = now.since(progress.heard) < self.timeouts.election();
             **server != self.me
+                && progress.is_member
                 && heard
                 && is_fit(**server)
                 && progress.forgotten_votes == Some(ForgottenVotes::None)
@@ -69,9 +70,13 @@ impl Replica {
 
     /// Campaigns at once, because the leader steps down and has chosen this server as its
     /// successor. Ignores the request if this server is unable to lead.
-    pub(super) fn on_resign(&mut self, now: Time, from: NodeId, out: &mut Output) {
+    pub(super) fn on_resign(&mut self, now: Time, from: NodeId, ballot: Ballot, out: &mut Output) {
+        // Somebody has campaigned since the switch.
+        if ballot < self.promised {
+            return;
+        }
         let able = self.is_voter() && self.forgotten_votes() == ForgottenVotes::None && self.has_space();
-        if !matches!(self.role, Role::Follower) || !able {
+        if !matches!(self.role, Role::Follower) || !able || !self.may_lead() {
             return out.events.push(Event::Ignored { from, what: "a transfer of leadership" });
         }
         out.events.push(Event::CampaignsAsSuccessor { from });

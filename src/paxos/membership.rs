@@ -12,6 +12,7 @@
 //! be decided by a majority that the candidate's own quorum would not intersect if it counted the
 //! promise of an old disk.
 
+use crate::base::config::Lineup;
 use crate::base::types::{Ballot, Incarnation, Incidental, NodeId, Origin, Rejoined, Slot, Time, Value};
 use crate::base::vec_map::VecMap;
 use crate::paxos::leader::Progress;
@@ -26,11 +27,12 @@ pub(crate) const LOST_DISK_PROMISED: &str = "the promise of a lost disk";
 /// Why a leader steps down when it decides that another disk replaces its own.
 const REPLACED: &str = "another disk has replaced that of this server";
 
-/// Functions that read the `Rejoin`s in a value, and that write a value with given ones. The caller
-/// supplies them, because a replica does not know the format of values.
+/// Functions that read the `Rejoin`s and the lineups in a value, and that write a value with given
+/// `Rejoin`s. The caller supplies them, because a replica does not know the format of values.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct RejoinCodec {
+pub(crate) struct EntryCodec {
     pub read: fn(&Value) -> Vec<(NodeId, Rejoined)>,
+    pub read_lineups: fn(&Value) -> Vec<Lineup>,
     pub write: fn(&[(NodeId, Rejoined)]) -> Value,
 }
 
@@ -42,13 +44,13 @@ pub(crate) struct Membership {
     origin: Origin,
     /// The latest decided `Rejoin` of each server. A server without one still has its first disk.
     rejoined: VecMap<NodeId, Rejoined>,
-    codec: Incidental<RejoinCodec>,
+    codec: Incidental<EntryCodec>,
     /// The decided slot that a leader reported to this learner.
     pub(super) known: Slot,
     /// The decided slot of a server that reported that another disk had replaced this one.
     pub(super) outdated_until: Slot,
-    /// Whether the promise in this server's own `Rejoin` lacks a record of its own. The entry
-    /// itself implies the promise, so a full disk may delay the record.
+    /// Whether the promise that this server's own `Rejoin` or a switch implies lacks a record of
+    /// its own.
     pub(super) promise_unsaved: bool,
     /// Whether a witness remembers decided slots of this shard, which proves that the shard is not
     /// new (W4).
@@ -59,13 +61,14 @@ pub(crate) struct Membership {
 
 impl Default for Membership {
     fn default() -> Membership {
-        let codec = RejoinCodec { read: |_| Vec::new(), write: |_| Value::noop() };
+        let codec =
+            EntryCodec { read: |_| Vec::new(), read_lineups: |_| Vec::new(), write: |_| Value::noop() };
         Membership::new(NodeId(0), Incarnation::default(), Origin::Founder, codec)
     }
 }
 
 impl Membership {
-    pub(crate) fn new(me: NodeId, mine: Incarnation, origin: Origin, codec: RejoinCodec) -> Membership {
+    pub(crate) fn new(me: NodeId, mine: Incarnation, origin: Origin, codec: EntryCodec) -> Membership {
         Membership {
             me,
             mine,
@@ -120,6 +123,10 @@ impl Membership {
 
     pub(super) fn rejoins_in(&self, value: &Value) -> Vec<(NodeId, Rejoined)> {
         (self.codec.0.read)(value)
+    }
+
+    pub(super) fn lineups_in(&self, value: &Value) -> Vec<Lineup> {
+        (self.codec.0.read_lineups)(value)
     }
 
     pub(super) fn founding_entry(&self, disks: &[(NodeId, Rejoined)]) -> Value {
@@ -188,17 +195,13 @@ impl Replica {
             self.step_down(now, REPLACED, out);
         }
         if let Some(ballot) = own.filter(|ballot| *ballot > self.promised) {
-            let fits = self.can_promise(out);
-            self.promise(now, ballot, out);
-            if !fits {
-                out.records.pop();
-                self.membership.promise_unsaved = true;
-            }
+            self.promise_implicitly(now, ballot, out);
         }
         if server != self.me
             && let Role::Leader(leader) = &mut self.role
+            && let Some(progress) = leader.progress.get_mut(&server)
         {
-            leader.progress.insert(server, Progress::new(now, None));
+            *progress = Progress { is_member: progress.is_member, ..Progress::new(now, None) };
         }
     }
 

@@ -33,7 +33,8 @@ pub enum Message {
     },
     Learner(Learner),
     /// The leader of this ballot steps down because it is about to stop, is too slow, or an
-    /// operator has chosen another. The receiver may campaign at once.
+    /// operator has chosen another. The receiver may campaign at once. A leader that leaves at a
+    /// switch names the start of the new epoch instead (M2).
     Resign {
         ballot: Ballot,
     },
@@ -47,8 +48,16 @@ impl Message {
             Message::Prepare(m) => Some(m.ballot),
             Message::Accept(m) => Some(m.ballot),
             Message::Heartbeat(m) => Some(m.ballot),
-            Message::Resign { ballot } => Some(*ballot),
+            Message::Resign { ballot } => ballot.leader().and(Some(*ballot)),
             _ => None,
+        }
+    }
+
+    /// The epoch that the receiver must have reached to act on this message (M3).
+    pub(super) fn epoch(&self) -> Option<u32> {
+        match self {
+            Message::Resign { ballot } => Some(ballot.epoch()),
+            other => other.senders_ballot().map(Ballot::epoch),
         }
     }
 

@@ -46,6 +46,11 @@
 //! A server whose log has no space drops what it cannot write, as if the message had been lost.
 //! [`disk_space`] defines the order in which the last bytes are spent.
 //!
+//! # Changing the servers
+//!
+//! The log names the servers whose majority decides the next slot. [`epochs`] shows how that set
+//! changes.
+//!
 //! # Reads
 //!
 //! A leader may have been replaced without knowing it. [`Replica::begin_round`] therefore starts
@@ -67,6 +72,7 @@ pub(crate) mod disk_space;
 mod election;
 mod election_timer;
 mod entries;
+pub(crate) mod epochs;
 mod fetching;
 mod founding;
 mod in_flight;
@@ -85,7 +91,7 @@ mod tests;
 
 pub use direction::Direction;
 pub(crate) use election_timer::ElectionPace;
-pub(crate) use membership::{Membership, RejoinCodec};
+pub(crate) use membership::{EntryCodec, Membership};
 pub use message::Message;
 pub use output::{Event, Output};
 pub(crate) use output::{ReadLog, ReadPurpose, Standing};

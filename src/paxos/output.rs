@@ -73,6 +73,10 @@ pub enum Event {
     CampaignsAsSuccessor {
         from: NodeId,
     },
+    /// This server has learned that other members decide from now on (M3).
+    Switched {
+        epoch: u32,
+    },
     /// Entries from the server `from` have advanced this server's decided slot to `decided`. It may
     /// still lag.
     CaughtUp {

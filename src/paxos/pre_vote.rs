@@ -56,7 +56,10 @@ impl Replica {
     }
 
     pub(super) fn on_pre_vote_reply(&mut self, now: Time, from: NodeId, m: PreVoteReply, out: &mut Output) {
-        self.election.hear_ballot(m.promised);
+        self.hear_ballot(now, from, m.promised, out);
+        if !self.is_member(from) || m.promised.epoch() > self.lineup().epoch {
+            return;
+        }
         let Role::PreCandidate { asked, grants } = &mut self.role else { return };
         let Some(at) = asked.get(&m.attempt) else { return };
         if m.granted {
@@ -84,7 +87,7 @@ impl Replica {
         // them.
         let may_found = !self.membership.is_founded
             && voters <= self.majority()
-            && 1 + fresh().count() == self.servers.len();
+            && 1 + fresh().count() == self.members().len();
         if self.is_voter() && voters >= self.majority() || may_found {
             self.campaign(now, out);
         }
@@ -97,7 +100,7 @@ impl Replica {
     /// from their clients after each other's prepare would depose each other forever.
     pub(crate) fn campaign_if_leaderless(&mut self, now: Time, out: &mut Output) {
         let yields = self.election.yields_until.is_some_and(|until| now < until);
-        let free = matches!(self.role, Role::Follower) && (self.is_voter() || self.may_found());
+        let free = matches!(self.role, Role::Follower) && self.is_eligible();
         if free && self.live_leader(now).is_none() && !yields {
             self.begin_pre_vote(now, out);
         }

@@ -339,7 +339,11 @@ impl Replica {
         out: &mut Output,
     ) -> bool {
         let before = self.decided;
-        while self.decided.next() < unvouched.min(self.decided_before_campaign.next()) {
+        // M2: the votes of these members say nothing about the slots after a switch.
+        let epoch = self.lineup().epoch;
+        while self.decided.next() < unvouched.min(self.decided_before_campaign.next())
+            && self.lineup().epoch == epoch
+        {
             let slot = self.decided.next();
             let Some((ballot, value)) = votes.get(&slot).filter(|(_, value)| self.fits(value, out)) else {
                 break;

@@ -6,12 +6,13 @@
 
 use std::time::Duration;
 
-use crate::base::config::{Limits, Timeouts};
+use crate::base::config::{Limits, Lineup, Timeouts};
 use crate::base::types::{Ballot, Incidental, NodeId, Record, Slot, Time, Value};
 use crate::base::vec_map::VecMap;
 use crate::paxos::direction::Direction;
 use crate::paxos::disk_space::FullDisk;
 use crate::paxos::election_timer::Election;
+use crate::paxos::epochs::Epochs;
 use crate::paxos::fetching::LearnerFetch;
 use crate::paxos::leader::Leader;
 use crate::paxos::log::Log;
@@ -67,7 +68,7 @@ struct Echo {
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Replica {
     pub(super) me: NodeId,
-    /// The servers of the cluster, this one included.
+    /// The servers of the cluster, this one included. Only the members among them count (M1).
     pub(super) servers: Vec<NodeId>,
     pub(super) timeouts: Timeouts,
     /// The time between two heartbeats. It may be shorter than `timeouts` says, if another server
@@ -89,11 +90,12 @@ pub struct Replica {
     /// out, unless this server may found a bank (W3).
     pub(super) heard: VecMap<NodeId, Time>,
     /// The decided slot according to the last record on disk.
-    saved: Slot,
+    pub(super) saved: Slot,
     save_due: Option<Time>,
     /// Set while the disk is full.
     pub(super) full_disk: Option<FullDisk>,
     pub(super) membership: Membership,
+    pub(super) epochs: Epochs,
     /// It only delays repeated requests, which has no effect where timeouts are zero, as in the
     /// model checker.
     pub(super) learner_fetch: Incidental<LearnerFetch>,
@@ -140,6 +142,7 @@ impl Replica {
         }
         let mut replica = Replica {
             me,
+            epochs: Epochs::new(Lineup::founding(servers.iter().copied())),
             servers,
             timeouts,
             heartbeat_interval: timeouts.heartbeat(),
@@ -218,11 +221,11 @@ impl Replica {
         if let Some(leader) = self.live_leader(now) {
             return Standing::Following(leader);
         }
-        let peers = self.peers().into_iter().filter(|peer| self.is_heard(now, *peer, timeout)).count();
+        let peers = self.other_members().filter(|peer| self.is_heard(now, *peer, timeout)).count();
         // A learner does not count towards a majority, and a new bank needs every server (W3).
         let (own, needed) = match self.may_found() {
-            true => (1, self.servers.len()),
-            false => (usize::from(self.is_voter()), self.majority()),
+            true => (1, self.members().len()),
+            false => (usize::from(self.is_voter() && self.is_member(self.me)), self.majority()),
         };
         let is_alone = peers + own < needed && self.election.has_searched(now, timeout);
         if is_alone { Standing::NoQuorum } else { Standing::Searching }
@@ -264,6 +267,9 @@ impl Replica {
             }
             return;
         }
+        if let Some(epoch) = message.epoch().filter(|epoch| *epoch > self.lineup().epoch) {
+            return self.on_later_epoch(now, from, epoch, message, out);
+        }
         // This is the only check of a sender's own ballot against this server's promise. It covers
         // every message that only a leader or a candidate may send.
         if let Some(ballot) = message.senders_ballot() {
@@ -291,7 +297,7 @@ impl Replica {
             Message::PreVoteReply(m) => self.on_pre_vote_reply(now, from, m, out),
             Message::Prepare(m) => self.on_prepare(now, m, out),
             Message::Promise(m) => self.on_promise(now, from, m, out),
-            Message::Refuse(m) => self.on_refuse(now, m, out),
+            Message::Refuse(m) => self.on_refuse(now, from, m, out),
             Message::Accept(m) => self.on_accept(now, from, m, out),
             Message::Accepted(m) => self.on_progress(now, from, m.ballot, m.position, None, out),
             Message::Heartbeat(m) => self.on_heartbeat(now, from, m, out),
@@ -304,7 +310,7 @@ impl Replica {
             Message::Snapshot(_) | Message::GetPiece { .. } | Message::Piece { .. } => {
                 out.events.push(Event::Ignored { from, what: "a snapshot where there is no state" });
             }
-            Message::Resign { .. } => self.on_resign(now, from, out),
+            Message::Resign { ballot } => self.on_resign(now, from, ballot, out),
             Message::Outdated(m) => self.on_outdated(now, m, out),
             Message::Learner(m) => {
                 self.note_decided(&m);
@@ -352,12 +358,11 @@ impl Replica {
 
     /// Reacts to an election timeout.
     fn seek_leader(&mut self, now: Time, out: &mut Output) {
-        let votes = self.is_voter();
-        if !votes {
+        if self.needs_entries() {
             self.election.search(now);
             self.fetch_as_learner(now, None, out);
         }
-        if votes || self.may_found() {
+        if self.is_eligible() {
             self.begin_pre_vote(now, out);
         } else {
             self.reset_deadline(now);
@@ -394,6 +399,7 @@ impl Replica {
     /// Ends a turn whose inputs have all been stepped: sends entries to the followers, and the
     /// leader's acknowledgement of its own appends to itself.
     pub(crate) fn turn_end(&mut self, now: Time, out: &mut Output) {
+        self.resume_deferred(now, out);
         if self.owes_vouch {
             self.vouch(self.log.last(), out);
         }
@@ -413,7 +419,7 @@ impl Replica {
         }
         if self.membership.promise_unsaved && self.can_promise(out) {
             self.membership.promise_unsaved = false;
-            out.records.push(Record::Promise(self.promised));
+            self.record_promise(out);
         }
         // The header of each record holds the decided slot from before its turn. A decision of this
         // turn needs a separate record.
@@ -422,9 +428,11 @@ impl Replica {
         }
     }
 
-    /// Whether this server leads and its window has space for another slot.
+    /// Whether this server leads, its window has space for another slot, and it awaits no switch.
     pub(crate) fn can_propose(&self) -> bool {
-        self.is_leader() && self.log.last().0 - self.decided.0 < self.limits.window_slots
+        self.is_leader()
+            && self.epochs.last_switch <= self.decided
+            && self.log.last().0 - self.decided.0 < self.limits.window_slots
     }
 
     /// Proposes a value for the next free slot. Callers check [`Replica::can_propose`] first.
@@ -469,13 +477,16 @@ impl Replica {
     }
 
     /// Moves this server forward to the slot of a snapshot. Its votes above that slot remain (P2),
-    /// and so does its promise.
-    pub(crate) fn install(&mut self, now: Time, slot: Slot, out: &mut Output) {
+    /// and so does its promise. `lineup` is the one in the snapshot.
+    pub(crate) fn install(&mut self, now: Time, slot: Slot, lineup: Option<&Lineup>, out: &mut Output) {
         assert!(slot > self.decided && !self.is_leader(), "P2: a snapshot never takes a server back");
         self.log.jump(slot);
         self.decided = slot;
         self.position = self.position.max(slot);
         self.saved = slot;
+        if let Some(lineup) = lineup {
+            self.adopt(now, lineup.clone(), out);
+        }
         self.repair_log(out);
         self.continue_campaign(now, out);
     }
@@ -485,6 +496,7 @@ impl Replica {
     /// Records the leader's acceptance of its own proposal.
     pub(super) fn accept_own(&mut self, slot: Slot, value: Value, out: &mut Output) {
         assert_eq!(slot, self.position.next(), "P2: a leader fills its slots in order");
+        self.note_proposal(slot, &value);
         out.records.push(Record::Accept { slot, ballot: self.promised, value: value.clone() });
         self.log.put(slot, self.promised, value);
         self.position = slot;
@@ -549,8 +561,19 @@ impl Replica {
 
     // ---- common ----
 
-    pub(super) fn majority(&self) -> usize {
-        self.servers.len() / 2 + 1
+    /// Whether this server may ask the others to elect it.
+    pub(super) fn is_eligible(&self) -> bool {
+        self.may_lead() && (self.is_voter() || self.may_found())
+    }
+
+    /// Whether this server may have to fetch decided slots without a campaign: no leader may come
+    /// about until it has them.
+    pub(super) fn needs_entries(&self) -> bool {
+        !self.is_voter() || !self.is_member(self.me) || self.lacks_switch()
+    }
+
+    pub(super) fn other_members(&self) -> impl Iterator<Item = NodeId> {
+        self.members().iter().copied().filter(|member| *member != self.me)
     }
 
     pub(super) fn peers(&self) -> Vec<NodeId> {

@@ -38,7 +38,7 @@ impl Runner {
             } else {
                 self.leaders.remove(&shard);
                 // Only the servers know which of them can lead with a damaged, new or full disk.
-                stranded.lacks_majority(shard, roster).then(|| stranded.clone())
+                stranded.lacks_majority(shard, &roster).then(|| stranded.clone())
             };
 
             // An old leader steps down first, or its heartbeats would win its followers back.

@@ -354,7 +354,7 @@ impl Runner {
             SetCommand::Recover(server) if self.servers.fleet.is_excluded(server) => {}
             SetCommand::Recover(server) => _ = self.change(server, ServerChange::Recover)?,
             SetCommand::Partition(ref partition) => {
-                let clusters = self.servers.partition().clusters_mended_by(partition, self.servers.roster());
+                let clusters = self.servers.partition().clusters_mended_by(partition, &self.servers.roster());
                 self.partition(partition)?;
                 if !clusters.is_empty() {
                     run.performance.mended.push(MendedCuts { n: run.results.len() + 1, clusters });

@@ -45,7 +45,7 @@ pub(super) struct OldLeader {
 
 impl Partition {
     /// Returns the clusters that this partition splits, and that the `next` one makes whole.
-    pub(super) fn clusters_mended_by(&self, next: &Partition, roster: Roster) -> Vec<ShardId> {
+    pub(super) fn clusters_mended_by(&self, next: &Partition, roster: &Roster) -> Vec<ShardId> {
         let splits = |partition: &Partition, shard| {
             roster.servers_of(shard).any(|server| !partition.lost_peers(server, roster).is_empty())
         };
@@ -78,7 +78,7 @@ impl Runner {
         let roster = self.servers.roster();
         let mut changes = Vec::new();
         for server in roster.servers() {
-            match (self.servers.state(server), partition.cuts_off(server, roster)) {
+            match (self.servers.state(server), partition.cuts_off(server, &roster)) {
                 (ServerState::Live, true) => changes.push((server, false)),
                 (ServerState::CutOff, false) => changes.push((server, true)),
                 _ => {}
@@ -91,7 +91,7 @@ impl Runner {
         let earlier = self.servers.cut_links(partition)?;
         self.trace_partition();
         for (&shard, &server) in &self.leaders {
-            if partition.cuts_off(server, roster) {
+            if partition.cuts_off(server, &roster) {
                 let old = OldLeader {
                     server,
                     shard,

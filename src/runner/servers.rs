@@ -87,7 +87,7 @@ impl RunServers {
 
     pub fn state(&self, server: NodeId) -> ServerState {
         match self.fleet.state(server) {
-            ServerState::Live if self.partition.cuts_off(server, self.roster()) => ServerState::CutOff,
+            ServerState::Live if self.partition.cuts_off(server, &self.roster()) => ServerState::CutOff,
             state => state,
         }
     }
@@ -105,9 +105,9 @@ impl RunServers {
     pub(super) fn cut_links(&mut self, new: &Partition) -> Result<Partition, CommandError> {
         let roster = self.roster();
         for server in roster.servers() {
-            let mut lost = self.partition.lost_peers(server, roster);
+            let mut lost = self.partition.lost_peers(server, &roster);
             let earlier = lost.len();
-            for peer in new.lost_peers(server, roster) {
+            for peer in new.lost_peers(server, &roster) {
                 if !lost.contains(&peer) {
                     lost.push(peer);
                 }
@@ -123,8 +123,8 @@ impl RunServers {
     pub(super) fn mend_links(&mut self, earlier: &Partition) -> Result<(), CommandError> {
         let roster = self.roster();
         for server in roster.servers() {
-            let lost = self.partition.lost_peers(server, roster);
-            if lost != earlier.lost_peers(server, roster) {
+            let lost = self.partition.lost_peers(server, &roster);
+            if lost != earlier.lost_peers(server, &roster) {
                 self.fleet.cut_links(server, lost)?;
             }
         }
@@ -134,7 +134,7 @@ impl RunServers {
     /// Returns the servers of its cluster that are up and that `server` reaches, itself included.
     pub(super) fn group_of(&self, server: NodeId) -> Vec<NodeId> {
         let roster = self.roster();
-        let lost = self.partition.lost_peers(server, roster);
+        let lost = self.partition.lost_peers(server, &roster);
         let cluster = roster.servers_of(roster.shard_of(server));
         cluster.filter(|other| !lost.contains(other) && self.state(*other).is_up()).collect()
     }

@@ -222,7 +222,7 @@ impl Runner {
         }
 
         let is_split =
-            servers.iter().any(|server| !self.servers.partition().lost_peers(*server, roster).is_empty());
+            servers.iter().any(|server| !self.servers.partition().lost_peers(*server, &roster).is_empty());
         let mut rows = Vec::from_iter(is_split.then(|| "`heal`".to_string()));
         rows.extend(down.iter().map(|server| format!("`R({server})`")));
         rows.extend(row.key().map(|_| "a retry with its key".to_string()));

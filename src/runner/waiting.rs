@@ -237,7 +237,7 @@ impl Runner {
         let roster = self.servers.roster();
         let is_live = |shard: &ShardId| {
             let mut members = statuses.iter().filter(|status| roster.shard_of(status.server) == *shard);
-            members.clone().filter(|status| can_vote(status)).count() >= roster.majority()
+            members.clone().filter(|status| can_vote(status)).count() >= roster.founding_majority()
                 && !members.any(|status| has_finding(status, FindingKind::ShardFromThePast))
         };
         roster.shards().filter(is_live).collect()

@@ -82,7 +82,7 @@ fn parse_without_cf(text: &str, topology: &Topology) -> Result<ParsedCell, RowMi
     if text.strip_prefix('-').is_some_and(|number| number.starts_with(|c: char| c.is_ascii_digit())) {
         return negated(text).map(ParsedCell::Negated);
     }
-    if let Some(partition) = partition::parse_cell(text, topology.roster()) {
+    if let Some(partition) = partition::parse_cell(text, &topology.roster()) {
         return partition.map(ParsedCell::Command);
     }
     if text.eq_ignore_ascii_case("LF") {
@@ -95,8 +95,10 @@ fn parse_without_cf(text: &str, topology: &Topology) -> Result<ParsedCell, RowMi
         text.strip_suffix(')').and_then(|text| text.split_once('(')).ok_or_else(malformed)?;
     match name.trim_end() {
         "" => {}
-        "F" | "f" => return Ok(ParsedCell::Command(SetCommand::Fail(server(inside, topology.roster())?))),
-        "R" | "r" => return Ok(ParsedCell::Command(SetCommand::Recover(server(inside, topology.roster())?))),
+        "F" | "f" => return Ok(ParsedCell::Command(SetCommand::Fail(server(inside, &topology.roster())?))),
+        "R" | "r" => {
+            return Ok(ParsedCell::Command(SetCommand::Recover(server(inside, &topology.roster())?)));
+        }
         _ => return Err(malformed()),
     }
     let command = parse_separated(inside)?.ok_or_else(malformed)?;
@@ -172,7 +174,7 @@ fn amount(text: &str) -> Result<i64, RowMistake> {
 }
 
 /// Parses a server of `roster`, written as `S3`, `n3`, `n_3`, `N-3`, `S 3` or `3`.
-pub(crate) fn server(text: &str, roster: Roster) -> Result<NodeId, RowMistake> {
+pub(crate) fn server(text: &str, roster: &Roster) -> Result<NodeId, RowMistake> {
     let name = &*plain(text);
     let name = name.trim().trim_matches(['\'', '"']);
     let accepted = || format!("S1…S{0} or n1…n{0}", roster.server_count());
@@ -208,7 +210,7 @@ pub(super) fn servers(
     }
     let mut servers = BTreeSet::new();
     for name in inside.split([',', ';']) {
-        let server = server(name, topology.roster())?;
+        let server = server(name, &topology.roster())?;
         if !servers.insert(server) {
             return Err(invalid(format!("{server} appears twice in the list of {what}"), "each server once"));
         }

@@ -398,7 +398,7 @@ impl SetsBuilder {
     fn command(&mut self, text: &str, row: &DataRow<'_>) -> Result<SetCommand, RowMistake> {
         Ok(match self.transaction(text, row.line)? {
             ParsedCell::Command(SetCommand::Partition(partition)) => {
-                SetCommand::Partition(partition.checked(self.topology.roster())?)
+                SetCommand::Partition(partition.checked(&self.topology.roster())?)
             }
             // After a reshard, only the run knows the shards.
             ParsedCell::Command(command @ SetCommand::FailCoordinator(..)) if !self.has_reshard => {

@@ -23,14 +23,14 @@ impl Partition {
     }
 
     /// Returns the servers of its cluster that `server` cannot reach.
-    pub(crate) fn lost_peers(&self, server: NodeId, roster: Roster) -> Vec<NodeId> {
+    pub(crate) fn lost_peers(&self, server: NodeId, roster: &Roster) -> Vec<NodeId> {
         let group_of = |server| self.0.iter().position(|group| group.contains(&server));
         roster.peers_of(server).filter(|peer| group_of(*peer) != group_of(server)).collect()
     }
 
     /// Whether `server` reaches no majority of its cluster, even if all servers are up.
-    pub(crate) fn cuts_off(&self, server: NodeId, roster: Roster) -> bool {
-        roster.cluster_size() - self.lost_peers(server, roster).len() < roster.majority()
+    pub(crate) fn cuts_off(&self, server: NodeId, roster: &Roster) -> bool {
+        roster.founding_size() - self.lost_peers(server, roster).len() < roster.founding_majority()
     }
 
     /// Whether `list`, which is sorted, could be one more group.
@@ -40,7 +40,7 @@ impl Partition {
     }
 
     /// Parses the groups. Without brackets, all servers form one group.
-    pub(crate) fn parse(text: &str, roster: Roster) -> Result<Partition, RowMistake> {
+    pub(crate) fn parse(text: &str, roster: &Roster) -> Result<Partition, RowMistake> {
         let text = &*plain(text);
         let is_separator = |c: char| c.is_whitespace() || ",;".contains(c);
         let mut named = BTreeSet::new();
@@ -66,7 +66,7 @@ impl Partition {
     }
 
     /// Refuses groups that split no cluster of this bank.
-    pub(crate) fn checked(self, roster: Roster) -> Result<Partition, RowMistake> {
+    pub(crate) fn checked(self, roster: &Roster) -> Result<Partition, RowMistake> {
         if self.0.iter().flatten().all(|server| self.lost_peers(*server, roster).is_empty()) {
             let what = "this partition splits no cluster, and only the links within a cluster can be cut";
             return Err(invalid(what, ACCEPTED));
@@ -92,7 +92,7 @@ fn after_word<'a>(text: &'a str, word: &str) -> Option<&'a str> {
 }
 
 /// Parses a cell, if it is a partition or `heal`.
-pub(super) fn parse_cell(text: &str, roster: Roster) -> Option<Result<SetCommand, RowMistake>> {
+pub(super) fn parse_cell(text: &str, roster: &Roster) -> Option<Result<SetCommand, RowMistake>> {
     match after_word(text, "heal") {
         Some(rest) => matches!(rest.trim(), "" | "()").then_some(Ok(SetCommand::Heal)),
         None => after_word(text, "partition")

@@ -15,7 +15,7 @@ use crate::shard::{Output, Shard};
 pub(crate) enum FoundingObstacle {
     /// Its disk is known to replace a lost one.
     Replacement,
-    /// A witness remembers decided slots of its shard.
+    /// A witness remembers decided slots of its shard, or its servers are known to have changed.
     Remembered,
     /// These witnesses have not answered yet.
     Unheard(Vec<NodeId>),
@@ -27,7 +27,7 @@ impl Shard {
     pub(crate) fn awaits_founding(&self, now: Time) -> bool {
         self.replica.awaits_founding()
             && !self.rollback.is_suspended()
-            && !self.rollback.was_founded()
+            && !self.is_known_to_exist()
             && !matches!(self.replica.standing(now), Standing::Following(_))
     }
 
@@ -38,7 +38,7 @@ impl Shard {
 
     /// Returns the reason why this server must not be allowed to found its shard at present.
     pub(crate) fn founding_obstacle(&self) -> Option<FoundingObstacle> {
-        if self.rollback.was_founded() {
+        if self.is_known_to_exist() {
             return Some(FoundingObstacle::Remembered);
         }
         if self.replica.membership().is_replacement() {

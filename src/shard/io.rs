@@ -1,11 +1,12 @@
 //! The settings, inputs and outputs of a server's core.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use crate::bank::command::SplitStep;
 use crate::bank::{ImageError, NewerRules, StateImage};
-use crate::base::config::{ClusterTimeouts, Limits, Roster, Rules, Timeouts, Topology};
+use crate::base::config::{Amendment, ClusterTimeouts, Limits, Lineups, Roster, Rules, Timeouts, Topology};
 use crate::base::types::records::Records;
 use crate::base::types::{
     AccountId, Ballot, ClientId, NodeId, Reason, ShardId, Slot, SnapshotInfo, TxnId, Value,
@@ -15,7 +16,7 @@ use crate::coordinator::{self, LinkEvent};
 use crate::paxos::{self, ReadPurpose};
 use crate::shard::leadership::peer_timeouts::SharedTimeouts;
 use crate::shard::witness::Testimony;
-use crate::shard::{Digests, Divergence, Notice, ReadPiece, UnlistedCluster};
+use crate::shard::{Digests, Divergence, Notice, ReadPiece, UnlistedCluster, WholeCopy};
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum Input {
@@ -87,6 +88,14 @@ pub enum Input {
     },
     /// An operator requests one step of a split. Only a leader acts on this input.
     Split(SplitStep),
+    /// An operator announces or cancels a change of the servers, after the lineup with `version`.
+    /// Only a leader acts on this input.
+    Amend {
+        version: u64,
+        amendment: Amendment,
+    },
+    /// The lineups in the configuration, or those that another server knows.
+    Lineups(Lineups),
     /// The user records that this server has, which its shard may not have yet (U1).
     Users(Arc<Records>),
     /// The number of bytes of records that are certain to fit into the log, or `None` while the
@@ -232,6 +241,7 @@ pub enum PeerMessage {
     Paxos(paxos::Message),
     Digests(Digests),
     Named(NamedMessage),
+    WholeCopy(WholeCopy),
 }
 
 /// A message that only shards with named accounts send.
@@ -271,8 +281,12 @@ pub(crate) struct CoreSettings {
     pub me: NodeId,
     pub shard: ShardId,
     pub topology: Topology,
-    /// All clusters of the configuration, the added ones included.
+    /// All clusters of the configuration, the added ones included, with their latest known servers.
     pub roster: Roster,
+    /// The other servers that the roster lists for this cluster.
+    pub peers: Vec<NodeId>,
+    /// The members of this cluster according to this server's log (M1).
+    pub members: BTreeSet<NodeId>,
     pub limits: Limits,
     pub configured_timeouts: Timeouts,
     /// The timeouts with which this server waits for each cluster: the configured ones, stretched
@@ -282,4 +296,11 @@ pub(crate) struct CoreSettings {
     pub timeouts: Timeouts,
     /// The configured timeouts, adjusted so that they also suit the connected servers.
     pub shared_timeouts: SharedTimeouts,
+}
+
+impl CoreSettings {
+    /// The number of members that must agree.
+    pub(crate) fn majority(&self) -> usize {
+        self.members.len() / 2 + 1
+    }
 }

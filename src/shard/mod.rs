@@ -35,8 +35,10 @@ pub(crate) mod snapshots;
 mod tests;
 pub mod witness;
 
+use std::collections::BTreeSet;
+
 use crate::bank::{Bank, SlotEffects};
-use crate::base::config::{ClusterTimeouts, Limits, Roster, Stagger, Timeouts, Topology, limits};
+use crate::base::config::{ClusterTimeouts, Limits, Lineups, Roster, Stagger, Timeouts, Topology, limits};
 use crate::base::types::{
     AccountId, Ballot, Incidental, NodeId, Reason, ShardId, Slot, SnapshotInfo, Time, Value,
 };
@@ -51,6 +53,7 @@ use crate::shard::jitter::Jitter;
 use crate::shard::leadership::LeadershipHandover;
 use crate::shard::leadership::lag::Lag;
 use crate::shard::leadership::learners::Readmissions;
+use crate::shard::leadership::lineup_change::LineupChange;
 use crate::shard::leadership::peer_timeouts::SharedTimeouts;
 use crate::shard::leadership::rule_upgrade::RuleChanges;
 use crate::shard::leadership::slow_leader::SlowLeaderDetector;
@@ -83,6 +86,7 @@ pub(crate) use crate::shard::snapshots::transfer::ReadPiece;
 pub(crate) use crate::shard::witness::rollback_detection::DetectedRollback;
 pub use digests::{Digests, Divergence};
 pub use io::{Event, Input, NamedMessage, Output, PeerMessage};
+pub use leadership::lineup_change::WholeCopy;
 pub(crate) use leadership::stalls::DiskSpeed;
 pub(crate) use named::journal::ListedEvents;
 pub(crate) use named::turn::STEP_DOWN_FOR_INDEX;
@@ -107,6 +111,7 @@ pub struct Shard {
     disk_reads: DiskReads,
     recoverer: Recoverer,
     rule_changes: RuleChanges,
+    lineup_change: LineupChange,
     rollback: RollbackDetector,
     /// They only stretch timeouts, which has no effect where no time passes, as in the model
     /// checker.
@@ -148,17 +153,31 @@ impl Shard {
         replica: Replica,
         bank: Bank,
     ) -> Shard {
+        let roster = topology.roster().with_clusters(bank.shard().0);
+        Shard::in_roster(me, topology, roster, timeouts, now, replica, bank)
+    }
+
+    /// Like [`Shard::new`], for a server that may be none of the founders.
+    fn in_roster(
+        me: NodeId,
+        topology: Topology,
+        roster: Roster,
+        timeouts: Timeouts,
+        now: Time,
+        replica: Replica,
+        bank: Bank,
+    ) -> Shard {
         assert_eq!(bank.applied(), replica.decided(), "P4: a restart applies everything decided");
-        let shard = topology.roster().shard_of(me);
-        let roster = topology.roster().with_clusters(shard.0);
+        let shard = bank.shard();
         let recoverer = Recoverer::new(topology, timeouts, now);
-        let servers = topology.roster().servers_of(shard).collect();
         Shard {
             settings: CoreSettings {
                 me,
                 shard,
                 topology,
-                roster,
+                roster: roster.clone(),
+                peers: Vec::new(),
+                members: BTreeSet::new(),
                 limits: Limits::default(),
                 configured_timeouts: timeouts,
                 cluster_timeouts: ClusterTimeouts::new(timeouts),
@@ -169,7 +188,7 @@ impl Shard {
             replica,
             scratch: Incidental::default(),
             counted: Slot::ZERO,
-            digest_comparison: DigestComparison::new(me, servers, &timeouts, limits::DIGEST_SLOTS),
+            digest_comparison: DigestComparison::new(me, vec![me], &timeouts, limits::DIGEST_SLOTS),
             commit_list: CommitList::new(bank.applied(), limits::DIGEST_SLOTS),
             snapshot_schedule: SnapshotSchedule::new(&Limits::default(), &bank, Stagger::default()),
             services: NamedServices::default(),
@@ -178,6 +197,7 @@ impl Shard {
             bank,
             recoverer,
             rule_changes: RuleChanges::default(),
+            lineup_change: LineupChange::default(),
             rollback: RollbackDetector::default(),
             stalls: Incidental::default(),
             leaving: false,
@@ -198,14 +218,20 @@ impl Shard {
 
     /// Sets the list of all clusters that this server has addresses for. Must be called before the
     /// server becomes a witness.
-    pub fn with_roster(self, roster: Roster, now: Time) -> Shard {
-        let mut recoverer = self.recoverer.with_roster(roster, now);
+    pub fn with_roster(self, mut roster: Roster, now: Time) -> Shard {
+        if let Some(lineup) = self.bank.lineup() {
+            roster.learn(&Lineups::of(self.settings.shard, lineup.clone()));
+        }
+        let mut recoverer = self.recoverer.with_roster(roster.clone(), now);
         recoverer.step(
             now,
             LinkEvent::Connected(self.settings.me).into(),
             &mut coordinator::Output::default(),
         );
-        Shard { settings: CoreSettings { roster, ..self.settings }, recoverer, ..self }
+
+        let mut shard = Shard { settings: CoreSettings { roster, ..self.settings }, recoverer, ..self };
+        shard.update_peers(now);
+        shard
     }
 
     /// Sets the newest snapshot on disk, and the state that was computed from the log after that
@@ -213,6 +239,7 @@ impl Shard {
     pub(crate) fn with_log(mut self, saved: Option<SnapshotInfo>, replayed: ReplayedParts) -> Shard {
         let ReplayedParts { snapshot_schedule, commit_list, tail } = replayed;
         self.services = NamedServices::new(tail);
+        self.services.journal.0.set_servers(&self.settings.peers, &self.settings.members);
         Shard { snapshots: SnapshotTransfer::new(saved), snapshot_schedule, commit_list, ..self }
     }
 
@@ -240,7 +267,7 @@ impl Shard {
     /// Makes this server a witness. The server takes no part in its cluster until its own witnesses
     /// have answered.
     pub(crate) fn with_witness(self, start: WitnessStart) -> Shard {
-        let CoreSettings { me, topology, roster, timeouts, .. } = self.settings;
+        let CoreSettings { me, topology, ref roster, timeouts, .. } = self.settings;
         let witness = Witness::new(me, topology, roster, &timeouts, start);
         Shard { rollback: RollbackDetector::new(witness), ..self }
     }
@@ -316,6 +343,7 @@ impl Shard {
         }
         self.handle_leadership_change(now, out);
         self.apply_decided(now, out);
+        self.follow_own_lineup(now, out);
         if is_turn_end {
             self.confirm_for_journal(now);
             self.digest_comparison.turn_end(now, out);
@@ -385,7 +413,9 @@ impl Shard {
                 self.key_clock.request_tick_now(now, &self.bank, &self.settings.limits);
             }
             Input::HandOver(to) => self.begin_handover(now, to),
-            Input::Campaign if self.rollback.is_suspended() || !self.replica.is_voter() => {
+            Input::Campaign
+                if self.rollback.is_suspended() || !self.replica.is_voter() || !self.replica.may_lead() =>
+            {
                 let what = "the campaign, because it may not vote yet";
                 out.paxos.events.push(paxos::Event::Ignored { from: self.id(), what });
             }
@@ -393,7 +423,9 @@ impl Shard {
             Input::Found => self.begin_founding(now, out),
             Input::Grow { .. } | Input::Split(_) if !self.is_established_leader() => {}
             Input::Grow { total } => propose_growth(total, &self.bank, &mut self.requests),
-            Input::Split(step) => propose_split(step, self.settings.roster, &mut self.requests),
+            Input::Split(step) => propose_split(step, &self.settings.roster, &mut self.requests),
+            Input::Amend { version, amendment } => self.amend_lineup(now, version, &amendment),
+            Input::Lineups(lineups) => self.learn_lineups(now, &lineups, out),
             Input::Stopped(peer) => self.note_stopped(now, peer),
             Input::Resume => {
                 self.digest_comparison.resume();
@@ -408,6 +440,8 @@ impl Shard {
     fn peer_message(&mut self, now: Time, from: NodeId, message: PeerMessage, out: &mut Output) {
         match message {
             PeerMessage::Named(message) => return self.on_named_message(now, from, message),
+            PeerMessage::WholeCopy(report) => return self.lineup_change.record(now, from, report),
+            PeerMessage::Paxos(Message::Heartbeat(_)) => self.report_whole_copy(from, out),
             PeerMessage::Paxos(Message::Prepare(_)) => self.services.wall_clocks.report_at_once(),
             _ => {}
         }
@@ -455,6 +489,7 @@ impl Shard {
         let role = self.leader_status(now);
         self.key_clock.propose_tick(now, role, &self.bank, &self.settings, &mut self.requests);
         self.before_proposing(now, role, out);
+        self.advance_lineup(now);
         let reserve = self.settings.limits.reserve_bytes;
         for (requester, response) in refuse_for_space(now, &mut self.requests, &self.replica, reserve, out) {
             self.reply(now, requester, response, out);
@@ -517,7 +552,7 @@ impl Shard {
     /// Suspends or resumes this server's part in its cluster, depending on the answers of its
     /// witnesses (W4).
     fn follow_witness(&mut self, now: Time, out: &mut Output) {
-        if self.rollback.was_founded() {
+        if self.is_known_to_exist() {
             self.replica.forbid_founding();
         }
         let Some(deferred) = self.rollback.enter_cluster() else { return self.suspend_if_required(now, out) };

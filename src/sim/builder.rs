@@ -124,8 +124,14 @@ impl MemoryBuilder {
     pub fn format<D: Disk>(&self, disk: D, server: NodeId, incarnation: u128) -> Wal<D> {
         let Options { topology, segment_bytes, .. } = self.options;
         let cluster_id = self.cluster_id;
-        let identity =
-            DirectoryIdentity { cluster_id, topology, server, incarnation, origin: Origin::Founder };
+        let identity = DirectoryIdentity {
+            cluster_id,
+            topology,
+            server,
+            shard: topology.roster().shard_of(server),
+            incarnation,
+            origin: Origin::Founder,
+        };
         Wal::format(disk, identity, segment_bytes).expect("a new disk takes a log")
     }
 
@@ -153,7 +159,8 @@ impl MemoryBuilder {
     ) -> Result<(Shard, Wal<D>), StorageError> {
         let Options { topology, timeouts, limits, .. } = self.options;
         let journal_stored = journal::contiguous_end(wal.disk()).expect("a disk that works");
-        let config = ServerConfig { server, topology, timeouts, limits, journal_stored };
+        let config =
+            ServerConfig { server, topology, roster: topology.roster(), timeouts, limits, journal_stored };
 
         let shard = drive::restore(config, now, random, &mut wal, recovered)?;
         Ok((shard, wal))

@@ -470,7 +470,7 @@ impl Simulation {
                     continue;
                 }
                 let members: Vec<NodeId> = roster.servers_of(shard).collect();
-                let spare = roster.spare();
+                let spare = roster.founding_spare();
                 for _ in 0..spare {
                     let id = members[self.below(members.len() as u64) as usize];
                     let missing = |m: &&NodeId| kept_down.contains(*m) || gone.contains(*m);

@@ -187,7 +187,7 @@ impl Plan {
             plan.swarm.image = zero_or_below(rng, 100);
         }
         plan.options.has_old_logs = rng.one_in(2) && plan.options.provisional.is_empty();
-        plan.wall_faults = WallFaults::draw(rng, topology.roster());
+        plan.wall_faults = WallFaults::draw(rng, &topology.roster());
         if age > 0 && rng.below(5) < 2 {
             plan.use_named_accounts(rng);
         }

@@ -142,8 +142,14 @@ impl World {
             ..SimServer::new(id, self.servers[&id].clock)
         };
         let incarnation = first_disk(id).0;
-        let identity =
-            DirectoryIdentity { cluster_id: 1, topology, server: id, incarnation, origin: Origin::Founder };
+        let identity = DirectoryIdentity {
+            cluster_id: 1,
+            topology,
+            server: id,
+            shard: topology.roster().shard_of(id),
+            incarnation,
+            origin: Origin::Founder,
+        };
         let wal = Wal::format(server.disk.clone(), identity, segment_bytes).expect("an empty disk");
         let memory = milestones.with_founding(bank.digest());
         assert!(store_state(wal, bank.image(limits.piece_bytes), &memory).expect("a sound disk"));

@@ -350,7 +350,14 @@ mod tests {
         fn new() -> Acceptor {
             let topology = Topology::default();
             let origin = Origin::Founder;
-            let identity = DirectoryIdentity { cluster_id: 1, topology, server: ME, incarnation: 1, origin };
+            let identity = DirectoryIdentity {
+                cluster_id: 1,
+                topology,
+                server: ME,
+                shard: topology.roster().shard_of(ME),
+                incarnation: 1,
+                origin,
+            };
             let mut acceptor = Acceptor {
                 wal: Wal::format(MemDisk::new(), identity, BLOCK + 1024).expect("a sound disk"),
                 now: Time::default(),

@@ -45,6 +45,7 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 use super::DirectoryIdentity;
 use crate::base::config::Topology;
 use crate::base::hash::crc32c;
+use crate::base::types::ShardId;
 use crate::base::types::{Ballot, NodeId, Origin, Slot, named_enum};
 
 /// The version of all files that this release writes. Version 8 has the layout of version 7, but
@@ -132,6 +133,8 @@ struct BlockHeader {
     server: U16,
     /// An [`Origin`]: 0 for a founder, 1 for a replacement, 2 for a provisional disk.
     origin: U16,
+    /// 0 if the number of the server gives its shard.
+    shard: U16,
 }
 
 /// Offset of the checksummed part of a block. That part follows the magic number, version and
@@ -208,7 +211,8 @@ pub(super) fn open_block<H: FromBytes>(magic: [u8; 8], block: &[u8]) -> Result<H
 
 impl BlockContent {
     pub(crate) fn encode(&self) -> Vec<u8> {
-        let DirectoryIdentity { cluster_id, topology, server, incarnation, origin } = self.identity;
+        let DirectoryIdentity { cluster_id, topology, server, shard, incarnation, origin } = self.identity;
+        let stored_shard = if shard == topology.roster().shard_of(server) { 0 } else { shard.0 };
         let origin: u16 = match origin {
             Origin::Founder => 0,
             Origin::Replacement => 1,
@@ -225,6 +229,7 @@ impl BlockContent {
             servers_per_cluster: topology.servers_per_cluster.into(),
             server: server.0.into(),
             origin: origin.into(),
+            shard: stored_shard.into(),
         };
         seal_block(MAGIC, header.as_bytes())
     }
@@ -237,10 +242,17 @@ impl BlockContent {
             accounts: h.accounts.get(),
             initial_balance: h.initial_balance.get(),
         };
+        let server = NodeId(h.server.get());
+        let shard = match h.shard.get() {
+            0 if server.0 == 0 || topology.servers_per_cluster == 0 => return Err(FileBlockError::Magic),
+            0 => topology.roster().shard_of(server),
+            stored => ShardId(stored),
+        };
         let identity = DirectoryIdentity {
             cluster_id: h.cluster_id.get(),
             topology,
-            server: NodeId(h.server.get()),
+            server,
+            shard,
             incarnation: h.incarnation.get(),
             origin: match h.origin.get() {
                 0 => Origin::Founder,

@@ -35,6 +35,7 @@
 use std::io;
 
 use crate::base::config::Topology;
+use crate::base::types::ShardId;
 use crate::base::types::{Ballot, Incarnation, Loss, NodeId, Origin, Slot, SnapshotInfo, Value};
 
 mod ballots;
@@ -102,6 +103,7 @@ pub struct DirectoryIdentity {
     pub cluster_id: u128,
     pub topology: Topology,
     pub server: NodeId,
+    pub shard: ShardId,
     /// A random number that identifies this formatting of the directory (W3).
     pub incarnation: u128,
     pub origin: Origin,

@@ -103,8 +103,14 @@ mod tests {
         let disk = MemDisk::new();
         let topology = Topology::default();
         let server = NodeId(1);
-        let identity =
-            DirectoryIdentity { cluster_id: 1, topology, server, incarnation: 2, origin: Origin::Founder };
+        let identity = DirectoryIdentity {
+            cluster_id: 1,
+            topology,
+            server,
+            shard: topology.roster().shard_of(server),
+            incarnation: 2,
+            origin: Origin::Founder,
+        };
         let mut wal = Wal::format(disk.clone(), identity, 8192).expect("a disk");
         let mut vote = |slot| {
             let ballot = Ballot::new(1, server);

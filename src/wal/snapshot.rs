@@ -374,6 +374,7 @@ mod tests {
             cluster_id: 1,
             topology,
             server: NodeId(1),
+            shard: topology.roster().shard_of(NodeId(1)),
             incarnation: 1,
             origin: Origin::Founder,
         };

@@ -178,8 +178,14 @@ mod tests {
     fn format(disk: &MemDisk, incarnation: u128) -> Wal<MemDisk> {
         let topology = Topology::default();
         let server = NodeId(1);
-        let identity =
-            DirectoryIdentity { cluster_id: 1, topology, server, incarnation, origin: Origin::Founder };
+        let identity = DirectoryIdentity {
+            cluster_id: 1,
+            topology,
+            server,
+            shard: topology.roster().shard_of(server),
+            incarnation,
+            origin: Origin::Founder,
+        };
         Wal::format(disk.clone(), identity, 8192).expect("an empty disk")
     }
 

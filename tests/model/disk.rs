@@ -225,7 +225,7 @@ mod tests {
     use proptest::prelude::*;
     use shardpaxosbank::config::Topology;
     use shardpaxosbank::internal::wal::{DirectoryIdentity, ExpectedIdentity, MemDisk, Wal};
-    use shardpaxosbank::types::NodeId;
+    use shardpaxosbank::types::{NodeId, ShardId};
 
     use super::*;
 
@@ -259,6 +259,7 @@ mod tests {
         cluster_id: 1,
         topology: TOPOLOGY,
         server: NodeId(1),
+        shard: ShardId(1),
         incarnation: 1,
         origin: Origin::Founder,
     };

@@ -104,6 +104,7 @@ impl OldBank {
                 cluster_id: all.config.context.cluster_id,
                 topology: self.topology,
                 server,
+                shard: self.topology.roster().shard_of(server),
                 incarnation: number as u128,
                 origin: Origin::Founder,
             };

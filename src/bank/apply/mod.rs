@@ -3,7 +3,7 @@
 //! [`Bank::apply`] iterates over the blocks (batches of commands) of a slot. A block of
 //! transactions goes to the [participant](crate::bank::participant), and `kinds.rs` supplies the
 //! accounts that the block concerns. A block of guards sets conditions for the transactions after
-//! it. Any other block changes the sessions, the rules, the members or the users of the shard, or
+//! it. Any other block changes the sessions, the rules, the servers or the users of the shard, or
 //! maintains its accounts.
 //!
 //! `parts.rs` lists the state for digests and snapshots. `restored.rs` turns a copy of a bank into
@@ -28,6 +28,9 @@ use crate::bank::numbered::prefetch::KeyHashes;
 use crate::bank::participant::session_table::ActiveSession;
 use crate::bank::participant::{BlockResult, Participant, TxnStatus};
 use crate::bank::tables::digest::{HISTORY_HASH, contribution};
+use std::sync::Arc;
+
+use crate::base::config::Lineup;
 use crate::base::config::Topology;
 use crate::base::hash::crc32c;
 use crate::base::types::{NodeId, Rejoined, Session, ShardId, Slot, Value};
@@ -52,7 +55,9 @@ pub struct Bank {
     accounts: ShardAccounts,
     users: UserRecords,
     /// The servers of this cluster that were readmitted with a new disk (W3).
-    members: VecMap<NodeId, Rejoined>,
+    disks: VecMap<NodeId, Rejoined>,
+    /// The servers of this cluster, unless they are still its founders (M1).
+    lineup: Option<Arc<Lineup>>,
     /// A hash chain over all earlier states and committed transactions. See [`Bank::digest`].
     history_hash: u64,
     applied: Slot,
@@ -197,7 +202,14 @@ impl Bank {
                 )
             }
             Command::Rejoin { server, incarnation, ballot } => {
-                self.members.insert(server, Rejoined { incarnation, ballot });
+                self.disks.insert(server, Rejoined { incarnation, ballot });
+                TxnStatus::Done
+            }
+            Command::Lineup(block) => {
+                let lineup = block.lineup();
+                if lineup.follows(self.lineup().map_or(0, |current| current.version)) {
+                    self.lineup = Some(Arc::new(lineup));
+                }
                 TxnStatus::Done
             }
             Command::Level { rules, release } => self.set_rules(rules, release, effects),

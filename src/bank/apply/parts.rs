@@ -29,12 +29,13 @@ use crate::bank::participant::notes::{SessionNotes, notes_contribution};
 use crate::bank::participant::session::SessionState;
 use crate::bank::participant::session_table::session_contribution;
 use crate::bank::tables::digest::{
-    DigestSum, FLOOR, HISTORY_HASH, ISSUED, MORE_SESSIONS, NAMED_HEAD, RULES, TOTAL, bytes_contribution,
-    contribution, contribution_of, digest_balances, member_contribution,
+    DigestSum, FLOOR, HISTORY_HASH, ISSUED, LINEUP, MORE_SESSIONS, NAMED_HEAD, RULES, TOTAL,
+    bytes_contribution, contribution, contribution_of, digest_balances, member_contribution,
 };
 use crate::bank::tables::hash_table::TableEntry;
 use crate::bank::tables::{ImpossibleState, PART_LENGTH_BYTES, StateTable};
 use crate::base::codec;
+use crate::base::config::Lineup;
 use crate::base::config::rules::HIGHEST_LEVEL;
 use crate::base::config::{MovedAccounts, Rules, Topology};
 use crate::base::types::records::Records;
@@ -101,6 +102,8 @@ pub(crate) enum ImagePart {
     Moved(BTreeMap<AccountId, ShardId>),
     /// The metadata of some named accounts, in the order of their rows.
     NamedMetadata(Vec<MetadataRecord>),
+    /// A shard whose servers have never changed has no such part.
+    Lineup(Arc<Lineup>),
 }
 
 /// The variant index of [`ImagePart::Rules`]. In the encoding, the level comes directly after it.
@@ -153,6 +156,11 @@ impl ImagePart {
             ImagePart::Session(session, state) => session_contribution(*session, state),
             ImagePart::Lock(id, record) => record.contribution(*id),
             ImagePart::Member(server, member) => member_contribution(*server, member),
+            ImagePart::Lineup(lineup) => {
+                let mut bytes = Vec::new();
+                codec::encode(lineup, &mut bytes);
+                bytes_contribution(contribution(LINEUP, 0, 0), &bytes)
+            }
             ImagePart::Rules(rules) => contribution(RULES, u64::from(rules.level), rules.locks as u64),
             ImagePart::Expired(first, last) => span_contribution(*first, *last),
             ImagePart::MoreSessions => contribution(MORE_SESSIONS, 0, 0),
@@ -395,7 +403,8 @@ impl Bank {
 
     /// Returns the few parts that an image stores after the tables.
     pub(in crate::bank) fn last_parts(&self) -> impl Iterator<Item = ImagePart> + '_ {
-        self.members.iter().map(|(server, member)| ImagePart::Member(*server, *member))
+        let disks = self.disks.iter().map(|(server, disk)| ImagePart::Member(*server, *disk));
+        disks.chain(self.lineup.clone().map(ImagePart::Lineup))
     }
 
     /// Creates a bank without any part. [`Bank::restore`] and [`Bank::complete`] fill it from an
@@ -407,7 +416,8 @@ impl Bank {
             participant: Participant::new(shard, topology.clusters),
             accounts: ShardAccounts::new(topology, shard),
             users: UserRecords::default(),
-            members: VecMap::new(),
+            disks: VecMap::new(),
+            lineup: None,
             history_hash: 0,
             applied: Slot::ZERO,
         }
@@ -424,7 +434,9 @@ impl Bank {
         let ShardAccounts { numbered, named } = &mut self.accounts;
         match part {
             ImagePart::HistoryHash(history_hash) => self.history_hash = history_hash,
-            ImagePart::Member(server, member) => _ = self.members.insert(server, member),
+            ImagePart::Member(server, member) => _ = self.disks.insert(server, member),
+            ImagePart::Lineup(lineup) if lineup.is_possible() => self.lineup = Some(lineup),
+            ImagePart::Lineup(_) => return Err(ImageError::Impossible("its servers form no cluster")),
             ImagePart::Users(records) => _ = self.users.merge(&records),
             ImagePart::Rules(stored) => {
                 *rules = stored;

@@ -5,6 +5,7 @@ use crate::bank::numbered::keys::NumberedKeys;
 use crate::bank::numbered::reservations::ReservationTable;
 use crate::bank::tables::StateTable;
 use crate::bank::{AccountRef, LockTable, ShardSessions, UserRecords};
+use crate::base::config::Lineup;
 use crate::base::config::{AccountMap, Limits, Topology};
 use crate::base::types::{AccountId, NodeId, Rejoined, ShardId, Slot};
 use crate::base::vec_map::VecMap;
@@ -22,6 +23,10 @@ impl Bank {
         self.participant.sessions.set_limits(limits);
         self.participant.lock_bytes = limits.lock_bytes;
         self
+    }
+
+    pub fn shard(&self) -> ShardId {
+        self.shard
     }
 
     /// The last slot that was applied.
@@ -73,8 +78,13 @@ impl Bank {
 
     /// The servers that were readmitted with a new disk, each with the only disk that is valid for
     /// it (W3).
-    pub fn members(&self) -> &VecMap<NodeId, Rejoined> {
-        &self.members
+    pub fn disks(&self) -> &VecMap<NodeId, Rejoined> {
+        &self.disks
+    }
+
+    /// The servers of this shard's cluster, or `None` if they have never changed (M1).
+    pub fn lineup(&self) -> Option<&Lineup> {
+        self.lineup.as_deref()
     }
 
     /// The sum of all balances and reservations of the numbered accounts of this shard.

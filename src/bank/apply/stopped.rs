@@ -190,7 +190,7 @@ impl Bank {
     /// Forgets all readmissions, so that the original disk of every server is valid again. This is
     /// for a new bank with other servers.
     pub(crate) fn forget_replaced_disks(&mut self) {
-        self.members.clear();
+        self.disks.clear();
     }
 
     /// If the shard has no buckets, empties its ledger, which is then only a copy of its parent's.

@@ -143,7 +143,7 @@ fn take<'a>(rest: &mut &'a [u8]) -> Result<Command<'a>, MalformedBlock> {
         TRANSACTION => header.transaction(header.range(Transfer::MAX_PER_TRANSACTION)?, body),
         MARK | CLOSE | TOUCH | EXPIRE => header.session_command(header.session()?, body),
         OPEN | REJOIN | LEVEL | MORE_SESSIONS | CLOCK | GROW | WALL_TIME | RAISE | FORGET | USERS | SPLIT
-        | COPY => header.shard_command(body),
+        | COPY | LINEUP => header.shard_command(body),
         kind => return Err(MalformedBlock::UnknownKind(kind)),
     };
     if command.is_some() {
@@ -195,6 +195,9 @@ impl CommandHeader {
             (FORGET, 0, position, 0, [0, 0], []) => Command::Forget(position),
             (USERS, 0, 0, 0, [0, 0], records) if codec::decode::<Records>(records).is_ok() => {
                 Command::Users(UsersBlock(records))
+            }
+            (LINEUP, 0, 0, 0, [0, 0], lineup) if codec::decode::<Lineup>(lineup).ok()?.is_possible() => {
+                Command::Lineup(LineupBlock(lineup))
             }
             (WALL_TIME, 0, 0, 0, [0, 0], wall) if wall.len() == size_of::<u64>() => {
                 Command::WallTime(take_wall_time(wall)?.0)

@@ -291,6 +291,12 @@ pub fn put_users(out: &mut Vec<u8>, records: &Records) {
     put(out, USERS, NO_PARTICIPANTS, NO_RANGE, &body);
 }
 
+pub fn put_lineup(out: &mut Vec<u8>, lineup: &Lineup) {
+    let mut body = Vec::new();
+    codec::encode(lineup, &mut body);
+    put(out, LINEUP, NO_PARTICIPANTS, NO_RANGE, &body);
+}
+
 pub fn put_more_sessions(out: &mut Vec<u8>) {
     put(out, MORE_SESSIONS, NO_PARTICIPANTS, NO_RANGE, &[]);
 }

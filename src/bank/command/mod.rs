@@ -41,6 +41,7 @@
 //! * Guards (`guards.rs`) and the steps of a split (`named/split.rs`) exist from level 6.
 //! * Logged reads (`reads.rs`) exist from level 8. So do early outcomes, which have the layout of
 //!   outcomes under kinds of their own.
+//! * A step in a change of servers is a bincode [`Lineup`].
 //! * Changes of users are bincode [`Records`] of a key, a version (2 × u64) and a value.
 //!
 //! Some kinds reuse header fields. Named transactions replace the second participant with a *range
@@ -68,6 +69,7 @@ use smallvec::SmallVec;
 
 use crate::bank::levels::Feature;
 use crate::base::codec;
+use crate::base::config::Lineup;
 use crate::base::config::limits::{SESSION_WINDOW, VALUE_BYTES};
 use crate::base::config::rules::{HIGHEST_LEVEL, Locks, Rules};
 use crate::base::types::records::Records;
@@ -351,6 +353,8 @@ pub enum Command<'a> {
     /// Readmits a server of this shard with a new disk. From then on, only the disk `incarnation`
     /// is valid for that server (W3). Only leaders propose this.
     Rejoin { server: NodeId, incarnation: Incarnation, ballot: Ballot },
+    /// Takes a step in a change of the servers of this shard (M1). Only leaders propose this.
+    Lineup(LineupBlock<'a>),
     /// Changes the rules by which the shard applies its log. `release` is the version of the
     /// program that proposed them, for the error message of servers that do not support them. Only
     /// leaders propose this.
@@ -393,6 +397,16 @@ pub struct UsersBlock<'a>(&'a [u8]);
 
 impl UsersBlock<'_> {
     pub fn records(self) -> Records {
+        codec::decode(self.0).expect("the block was checked")
+    }
+}
+
+/// An encoded lineup that has been checked to be possible.
+#[derive(Clone, Copy)]
+pub struct LineupBlock<'a>(&'a [u8]);
+
+impl LineupBlock<'_> {
+    pub fn lineup(self) -> Lineup {
         codec::decode(self.0).expect("the block was checked")
     }
 }
@@ -487,6 +501,7 @@ const COPY: u8 = 24;
 const READS: u8 = 25;
 const EARLY_OUTCOME: u8 = 26;
 const EARLY_STAMPED_OUTCOME: u8 = 27;
+const LINEUP: u8 = 28;
 
 /// Returns the servers that a value readmits, in order.
 pub(crate) fn rejoined(value: &Value) -> Vec<(NodeId, Rejoined)> {
@@ -496,10 +511,21 @@ pub(crate) fn rejoined(value: &Value) -> Vec<(NodeId, Rejoined)> {
         }
         _ => None,
     };
-    // Every server calls this for every slot, so the other blocks are not decoded.
-    let is_rejoin =
-        |block: &&[u8]| CommandHeader::read_from_prefix(block).is_ok_and(|(header, _)| header.kind == REJOIN);
-    encoded_blocks(&value.0).filter(is_rejoin).flat_map(blocks).filter_map(rejoin).collect()
+    blocks_of_kind(value, REJOIN).filter_map(rejoin).collect()
+}
+
+/// Returns the lineups in a value, in order. Some of them may be void.
+pub(crate) fn lineups(value: &Value) -> Vec<Lineup> {
+    let lineup = |block| if let Ok(Command::Lineup(block)) = block { Some(block.lineup()) } else { None };
+    blocks_of_kind(value, LINEUP).filter_map(lineup).collect()
+}
+
+/// Every server calls this for every slot, so the other blocks are not decoded.
+fn blocks_of_kind(value: &Value, kind: u8) -> impl Iterator<Item = Result<Command<'_>, MalformedBlock>> {
+    let has_kind = move |block: &&[u8]| {
+        CommandHeader::read_from_prefix(block).is_ok_and(|(header, _)| header.kind == kind)
+    };
+    encoded_blocks(&value.0).filter(has_kind).flat_map(blocks)
 }
 
 /// A short byte string that is stored inline. A slot may have thousands of blocks with one

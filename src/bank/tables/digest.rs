@@ -55,6 +55,7 @@ pub(crate) const SPLIT_STATE: u64 = 28;
 pub(crate) const MOVED: u64 = 29;
 /// The metadata of a named account.
 pub(crate) const NAMED_METADATA: u64 = 30;
+pub(crate) const LINEUP: u64 = 31;
 
 #[inline]
 pub(crate) fn contribution(tag: u64, key: u64, value: u64) -> u64 {

@@ -6,6 +6,7 @@
 mod account_map;
 mod buckets;
 pub mod limits;
+mod lineup;
 mod placement;
 mod roster;
 pub mod rules;
@@ -18,6 +19,7 @@ mod topology;
 pub use account_map::{AccountMap, Move, MoveError, MovedAccounts};
 pub use buckets::{BucketMap, Buckets, Cut};
 pub use limits::Limits;
+pub use lineup::{AddressBook, Amendment, Lineup, Lineups, MAX_MEMBERS, Stage};
 pub use placement::{Placement, Scope};
 pub use roster::Roster;
 pub use rules::{Locks, Rules};

@@ -19,6 +19,9 @@ pub const SERVING_LEVEL: u32 = 9;
 /// The level from which a key names one request, and that request has one outcome (L15, L16).
 pub(crate) const ONE_OUTCOME_LEVEL: u32 = 10;
 
+/// The first level at which the servers of a cluster can change.
+pub(crate) const LINEUP_LEVEL: u32 = 10;
+
 named_enum! {
     /// How a transaction in doubt affects other transactions on its account (T5).
     #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug, Serialize, Deserialize)]

@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use super::Roster;
-use crate::base::types::{NodeId, Time};
+use crate::base::types::{NodeId, ShardId, Time};
 
 /// An upper estimate of the time that indexing one file of the journal takes.
 pub(crate) const INDEXING_TIME: Duration = Duration::from_millis(100);
@@ -23,14 +23,14 @@ pub(crate) struct Stagger {
 }
 
 impl Stagger {
-    pub(crate) fn of(roster: Roster, server: NodeId) -> Stagger {
+    pub(crate) fn of(roster: &Roster, server: NodeId) -> Stagger {
         let rank = roster.cluster_of(server).take_while(|other| *other != server).count();
-        Stagger { rank: rank as u32, servers: roster.cluster_size() as u32, deadline: None }
+        Stagger { rank: rank as u32, servers: roster.cluster_of(server).count() as u32, deadline: None }
     }
 
     /// Returns the delay for a step that should follow the jobs of all other servers.
-    pub(crate) fn after_all(roster: Roster) -> Stagger {
-        let servers = roster.cluster_size() as u32;
+    pub(crate) fn after_all(roster: &Roster, shard: ShardId) -> Stagger {
+        let servers = roster.servers_of(shard).count() as u32;
         Stagger { rank: if servers > 1 { servers } else { 0 }, servers, deadline: None }
     }
 
@@ -72,9 +72,9 @@ mod tests {
     #[test]
     fn no_two_servers_begin_at_the_same_position_or_time() {
         let roster = Roster::new(2, 3);
-        let servers = roster.cluster_of(NodeId(5)).map(|server| Stagger::of(roster, server));
+        let servers = roster.cluster_of(NodeId(5)).map(|server| Stagger::of(&roster, server));
         let mut beginnings = Vec::new();
-        for mut stagger in servers.chain([Stagger::after_all(roster)]) {
+        for mut stagger in servers.chain([Stagger::after_all(&roster, ShardId(2))]) {
             let position = (0..600).find(|overdue| stagger.may_begin(Time(0), *overdue, 600, INDEXING_TIME));
             stagger.reset();
             let time = (1000..2000)

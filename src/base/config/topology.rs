@@ -10,7 +10,7 @@ use super::{Placement, Roster};
 pub struct Topology {
     /// Number of clusters and thus of shards, 1 to 1,000.
     pub clusters: u16,
-    /// Number of servers in each cluster, odd, 1 to 9.
+    /// Number of servers with which each cluster begins, odd, 1 to 9.
     pub servers_per_cluster: u16,
     /// Number of accounts with which the bank begins. They are numbered from 1, and each shard
     /// holds one range with at least one of them. Later accounts have higher numbers
@@ -62,7 +62,7 @@ impl Topology {
         }
     }
 
-    /// The clusters with which the bank was created, without any that were added.
+    /// The servers with which the bank was created, without later clusters or changes.
     #[inline]
     pub fn roster(&self) -> Roster {
         Roster::new(self.clusters, self.servers_per_cluster)

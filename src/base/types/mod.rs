@@ -97,7 +97,7 @@ pub struct Slot(pub u64);
 /// A Paxos ballot, ordered by round and then by server. The default is below every real ballot.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 pub struct Ballot {
-    /// Rounds start at 1; 0 means "no ballot yet".
+    /// Rounds start at 1; 0 means "no ballot yet". The upper half is the [epoch](Ballot::epoch).
     pub round: u64,
     /// The only server that may propose in this ballot.
     pub server: u16,
@@ -162,8 +162,27 @@ impl Ballot {
 
     /// The server that leads in this ballot, if it is a real one.
     pub fn leader(self) -> Option<NodeId> {
-        (self.round > 0).then_some(NodeId(self.server))
+        (self.round_in_epoch() > 0).then_some(NodeId(self.server))
     }
+
+    /// The ballot above all of earlier epochs, and below all real ones of `epoch`.
+    pub fn start_of(epoch: u32) -> Ballot {
+        Ballot { round: u64::from(epoch) << 32, server: 0 }
+    }
+
+    /// How often the members of the cluster had changed when this ballot began (M3).
+    pub fn epoch(self) -> u32 {
+        (self.round >> 32) as u32
+    }
+
+    pub fn round_in_epoch(self) -> u32 {
+        self.round as u32
+    }
+}
+
+/// Ballot `2:1.S4` is round 1 of S4 in epoch 2. The first epoch goes without saying.
+fn epoch_prefix(epoch: u32) -> String {
+    if epoch == 0 { String::new() } else { format!("{epoch}:") }
 }
 
 impl Session {
@@ -454,7 +473,7 @@ show! {
     AccountId, |account| "{}", account.0;
     Slot, |slot| "{}", slot.0;
     ClientId, |client| "client {}", client.0;
-    Ballot, |ballot| "{}.S{}", ballot.round, ballot.server;
+    Ballot, |ballot| "{}{}.S{}", epoch_prefix(ballot.epoch()), ballot.round_in_epoch(), ballot.server;
     Session, |session| "{}-{}", session.shard(), session.number();
     TxnId, |id| "{}:{}", id.session, id.seq;
 }

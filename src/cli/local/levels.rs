@@ -28,10 +28,10 @@ pub(super) fn check_hold(dir: &Path, hold_level: Option<u32>) -> Result<(), Comm
 /// would become ready in it.
 pub(super) fn check_running(context: &Context, path: &Path) -> Result<(), CommandError> {
     let statuses = Vec::from_iter(poll::ask_all(context).values().flatten().cloned());
-    check_statuses(&statuses, context.roster(), path)
+    check_statuses(&statuses, &context.roster(), path)
 }
 
-fn check_statuses(statuses: &[Status], roster: Roster, path: &Path) -> Result<(), CommandError> {
+fn check_statuses(statuses: &[Status], roster: &Roster, path: &Path) -> Result<(), CommandError> {
     for shard in roster.shards() {
         let members = || statuses.iter().filter(|status| roster.shard_of(status.server) == shard);
         let level = members().filter(|status| status.applied > Slot::ZERO).map(|status| status.level).max();
@@ -65,7 +65,7 @@ mod tests {
             ..Status::new(NodeId(server))
         };
         let statuses = Vec::from_iter((1..).zip(levels).map(status));
-        check_statuses(&statuses, Topology::default().roster(), Path::new("mybank"))
+        check_statuses(&statuses, &Topology::default().roster(), Path::new("mybank"))
             .map_err(|e| e.to_string())
     }
 

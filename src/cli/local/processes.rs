@@ -124,7 +124,7 @@ impl Starting {
 
     fn has_majority(&self, cluster: ShardId) -> bool {
         let servers = self.roster.servers_of(cluster);
-        servers.filter(|server| self.running.contains(server)).count() >= self.roster.majority()
+        servers.filter(|server| self.running.contains(server)).count() >= self.roster.founding_majority()
     }
 
     /// Succeeds if all servers run and all clusters have leaders. Otherwise, the error describes
@@ -170,7 +170,7 @@ pub fn up(path: &Path, data: Option<PathBuf>, hold_level: Option<u32>) -> Result
     let directions = directions::text(&config.context, path, data.as_deref());
     let data = data_dir(path, data)?;
     let roster = config.context.roster();
-    let already_running = running(&data, roster);
+    let already_running = running(&data, &roster);
     for server in roster.servers().filter(|server| !already_running.contains_key(server)) {
         levels::check_hold(&server_dir(&data, server), hold_level).map_err(|e| e.about(server))?;
     }
@@ -180,7 +180,7 @@ pub fn up(path: &Path, data: Option<PathBuf>, hold_level: Option<u32>) -> Result
 
     let mut all = Starting {
         launcher: Launcher::new(path, &config.context, &data, hold_level)?,
-        roster,
+        roster: roster.clone(),
         data,
         running: already_running.keys().copied().collect(),
         already_running,
@@ -256,7 +256,7 @@ fn wait_for_leaders(config: &ClusterConfig, all: &mut Starting, begun: Instant) 
 // ---- running processes ----
 
 /// Finds the processes that [`up`] started for servers in `data`.
-pub(super) fn running(data: &Path, roster: Roster) -> VecMap<NodeId, Process> {
+pub(super) fn running(data: &Path, roster: &Roster) -> VecMap<NodeId, Process> {
     running_among(data, roster.servers())
 }
 
@@ -283,7 +283,7 @@ fn open_servers(mut command_lines: impl FnMut() -> Vec<(u32, Vec<OsString>)>) ->
 }
 
 /// Returns the id of each process that [`running`] finds.
-pub(crate) fn pids(data: &Path, roster: Roster) -> VecMap<NodeId, u32> {
+pub(crate) fn pids(data: &Path, roster: &Roster) -> VecMap<NodeId, u32> {
     running(data, roster).into_iter().map(|(server, process)| (server, process.id())).collect()
 }
 

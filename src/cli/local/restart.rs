@@ -61,7 +61,7 @@ pub fn restart(
     let config = configuration::load(path)?;
     let data = data_dir(path, data)?;
     let _lock = lock(&data)?;
-    let remaining: Vec<NodeId> = pids(&data, config.context.roster()).into_keys().collect();
+    let remaining: Vec<NodeId> = pids(&data, &config.context.roster()).into_keys().collect();
     if remaining.is_empty() {
         let shown = data.display();
         let bank = configuration::argument(path);
@@ -253,7 +253,7 @@ impl Restart {
         }
         self.waiter.until(self.timeout.min(SETTLE_TIMEOUT), || {
             let reports = roster.servers_of(cluster).map(|server| (server, self.readiness(server))).collect();
-            order(&reports, &left, roster.majority()).map(|order| order.first().copied())
+            order(&reports, &left, roster.founding_majority()).map(|order| order.first().copied())
         })
     }
 
@@ -273,7 +273,7 @@ impl Restart {
     /// Stops the process of a server, and starts a new one.
     fn replace(&mut self, server: NodeId) -> Result<Started, CommandError> {
         self.remaining.retain(|other| *other != server);
-        if let Some(process) = running(&self.data, self.context.roster()).remove(&server) {
+        if let Some(process) = running(&self.data, &self.context.roster()).remove(&server) {
             // An error is ignored: either the process has just ended, or the wait below times out.
             let _ = process.terminate();
             // A signal interrupts a single wait, so this loops: Ctrl-C must not leave the server
@@ -322,7 +322,7 @@ impl Restart {
 
     /// Returns a line that lists the servers without a process of `bank up`, if there are any.
     fn absent(&self) -> Option<String> {
-        let pids = pids(&self.data, self.context.roster());
+        let pids = pids(&self.data, &self.context.roster());
         let is_absent = |server: &NodeId| !pids.contains_key(server) && !self.done.contains(server);
         let absent: Vec<NodeId> = self.context.roster().servers().filter(is_absent).collect();
         (!absent.is_empty())

@@ -95,6 +95,7 @@ pub(crate) fn blocks(value: &[u8], letters: Letters) -> Vec<String> {
         Ok(Command::Copy { bytes, .. }) => format!("copy {} bytes of the journal", bytes.len()),
         Ok(Command::Grow { total }) => format!("{total} accounts"),
         Ok(Command::Clock { now, .. }) => format!("time {now} ms"),
+        Ok(Command::Lineup(block)) => format!("lineup {}", block.lineup()),
         Ok(Command::Rejoin { server, incarnation, ballot }) => {
             format!("rejoin {server} with disk {:032x} in ballot {ballot}", incarnation.0)
         }

@@ -120,7 +120,7 @@ pub(crate) struct Prompt {
 impl Prompt {
     /// See [`LineReader::new`].
     pub(crate) fn new(language: Language, persists_history: bool) -> io::Result<Prompt> {
-        let lines = LineReader::new(Some(language), persists_history)?;
+        let lines = LineReader::new(Some(language.clone()), persists_history)?;
         Ok(Prompt { language, lines, letters: Letters::default() })
     }
 
@@ -249,7 +249,7 @@ impl Hinter for EditorHelper {
         if !self.has_colours || at != line.len() {
             return None;
         }
-        let (shown, accepted_len) = self.language?.hint(line)?;
+        let (shown, accepted_len) = self.language.as_ref()?.hint(line)?;
         Some(CommandHint { shown, accepted_len })
     }
 }
@@ -280,7 +280,8 @@ impl Completer for EditorHelper {
         if takes_file(typed) {
             return self.files.complete(line, at, context);
         }
-        let (start, words) = self.language.map_or((at, Vec::new()), |language| language.completions(typed));
+        let (start, words) =
+            self.language.as_ref().map_or((at, Vec::new()), |language| language.completions(typed));
         Ok((start, words.into_iter().map(|word| Pair { display: word.clone(), replacement: word }).collect()))
     }
 }

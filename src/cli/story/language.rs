@@ -171,7 +171,7 @@ impl Parser {
 
     /// Returns `None` if `name` is no command that stories parse themselves.
     fn own_command(&self, name: &str, rest: &str) -> Option<Result<Command, String>> {
-        let mut words = Words::new(rest, self.language.roster);
+        let mut words = Words::new(rest, self.language.roster.clone());
         let submit = |op| Command::Submit(None, op);
         let command = match name {
             "step" => count(&mut words).map(Command::Step),

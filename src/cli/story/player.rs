@@ -250,7 +250,7 @@ impl Player {
         let roster = self.world.options.roster();
         let ends = Vec::from_iter(roster.servers().map(Endpoint::Server).chain(coordinators));
 
-        let is_meant = |a, b| a != b && from.contains(roster, a) && to.contains(roster, b);
+        let is_meant = |a, b| a != b && from.contains(&roster, a) && to.contains(&roster, b);
         let pairs = ends.iter().flat_map(|a| ends.iter().map(move |b| (*a, *b)));
         pairs.filter(|&(a, b)| is_meant(a, b) || is_two_way && is_meant(b, a)).collect()
     }
@@ -299,7 +299,7 @@ impl Player {
     fn change(&mut self, change: Change, place: Place) -> Result<(), CommandError> {
         if !place.is_coordinator() {
             return place
-                .servers(self.world.options.roster())
+                .servers(&self.world.options.roster())
                 .try_for_each(|id| self.change_server(change, id));
         }
 

@@ -94,7 +94,7 @@ impl Words {
     }
 
     pub(super) fn place(&mut self) -> Result<Place, String> {
-        let roster = self.roster;
+        let roster = self.roster.clone();
         let places = format!(
             "a place is a server, S1 to S{}, a cluster or shard, such as C1 or D1, `coordinator`, K1, or `all`",
             roster.server_count()
@@ -110,7 +110,7 @@ impl Words {
             _ if let Some(shard) = shard.filter(|shard| roster.has_shard(*shard)) => {
                 Ok(Place::Cluster(shard))
             }
-            _ if let Ok(server) = cell::server(&word, roster) => Ok(Place::Server(server)),
+            _ if let Ok(server) = cell::server(&word, &roster) => Ok(Place::Server(server)),
             _ => Err(unknown("place", &word, ["coordinator", "before", "after"], &places)),
         }
     }
@@ -155,7 +155,7 @@ impl Words {
         let to = if self.take(TO) || !self.is_empty() { self.place()? } else { Place::All };
 
         // `Prepare` and `PREPARE` differ only in their case, but their senders tell them apart.
-        let fits = |route: Route| route_mistake(route, from, to, self.roster).is_none();
+        let fits = |route: Route| route_mistake(route, from, to, &self.roster).is_none();
         let exact = names.iter().find(|(name, _)| name.word() == word);
         let fitting = Vec::from_iter(names.iter().filter(|(_, route)| fits(*route)));
         let &(name, route) = match (&fitting[..], exact) {
@@ -169,7 +169,7 @@ impl Words {
                 );
             }
         };
-        match route_mistake(route, from, to, self.roster) {
+        match route_mistake(route, from, to, &self.roster) {
             None => Ok(Pattern { name, from, to }),
             Some(why) => Err(format!("{} {why}", name.word())),
         }
@@ -199,7 +199,7 @@ fn names_for(word: &str) -> Result<Vec<(Name, Route)>, String> {
 }
 
 /// Says why no message with this route goes from `from` to `to`.
-fn route_mistake(route: Route, from: Place, to: Place, roster: Roster) -> Option<&'static str> {
+fn route_mistake(route: Route, from: Place, to: Place, roster: &Roster) -> Option<&'static str> {
     let has_peers = from
         .servers(roster)
         .any(|one| to.servers(roster).any(|other| one != other && roster.same_cluster(one, other)));

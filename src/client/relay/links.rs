@@ -1,6 +1,5 @@
 //! The relay's connections to servers, and the decoding of their answers.
 
-use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -10,6 +9,7 @@ use mio::{Registry, Token, Waker};
 use serde::Serialize;
 
 use crate::base::codec::{self, Capabilities, Opener, kind};
+use crate::base::config::Lineups;
 use crate::base::config::limits::{CLIENT_BUFFER_BYTES, CLIENT_FRAME_BYTES};
 use crate::base::config::rules::HIGHEST_LEVEL;
 use crate::base::types::{NodeId, Time};
@@ -17,7 +17,7 @@ use crate::base::vec_map::VecMap;
 use crate::net::call::CallAnswer;
 use crate::net::call::named::{self, Stamped};
 use crate::net::client_loop::ClientConnections;
-use crate::net::context::{Context, Endpoints};
+use crate::net::context::Context;
 use crate::net::redial::{Redial, delivery_timeout};
 use crate::net::{BufferLimits, Connection, Frame, ReadStatus, Resolver, refusals};
 
@@ -30,6 +30,8 @@ pub(super) enum Received {
     Established,
     CallAnswer(CallAnswer),
     Stamps(Vec<Stamped>),
+    /// The lineups that the server knows.
+    Lineups(Lineups),
     Reject(String),
     Closed,
 }
@@ -96,6 +98,8 @@ impl Link {
             kind::STAMPS => {
                 Ok(Received::Stamps(named::decode_stamps(payload).ok_or_else(|| invalid("malformed"))?))
             }
+            kind::CAPABILITIES => codec::decode_capabilities(payload)
+                .map(|(_, lineups)| Received::Lineups(lineups.unwrap_or_default())),
             kind::REJECT => codec::decode_rejection(payload).map(Received::Reject),
             _ => return Err(invalid("not expected here")),
         };
@@ -168,8 +172,9 @@ impl Links {
     }
 
     /// Uses `addresses` for later connections. A connection that works stays open.
-    pub(super) fn update_addresses(&mut self, addresses: &BTreeMap<NodeId, Endpoints>) {
-        let before = std::mem::replace(&mut self.context.addresses, addresses.clone());
+    pub(super) fn update_servers(&mut self, context: Context) {
+        let addresses = context.addresses.clone();
+        let before = std::mem::replace(&mut self.context, context).addresses;
         self.close_failing(&mut Vec::new(), |link, _| {
             let has_moved = before.get(&link.server) != addresses.get(&link.server);
             if has_moved && (!link.is_connected || link.connection.unacknowledged_for().is_some()) {

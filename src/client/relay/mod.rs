@@ -28,7 +28,7 @@
 mod handle;
 mod links;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -341,6 +341,27 @@ impl RelayLoop {
         Some(())
     }
 
+    /// Adds the new servers of this relay's clusters, and forgets the retired ones. The gateway
+    /// stays until it fails, because it still answers what it has received.
+    fn follow_roster(&mut self) {
+        let roster = self.conns.context.roster();
+        let gateway = self.servers[0];
+        let probed = self.servers.get(1).copied();
+        let shards = BTreeSet::from_iter(self.servers.iter().map(|server| roster.shard_of(*server)));
+
+        self.servers.retain(|server| *server == gateway || !roster.is_retired(*server));
+        for server in shuffled_servers(&self.conns.context) {
+            let is_new =
+                roster.lineups().get(roster.shard_of(server)).is_some() && !self.servers.contains(&server);
+            if is_new && shards.contains(&roster.shard_of(server)) {
+                self.servers.push(server);
+            }
+        }
+        if self.servers.get(1).copied() != probed {
+            self.probe = None;
+        }
+    }
+
     /// Whether the last gateway has asked for more patience than usual.
     fn is_gateway_slow(&self) -> bool {
         self.patience > usual_patience(&self.conns.context.timeouts)
@@ -367,6 +388,11 @@ impl RelayLoop {
     fn on_received(&mut self, now: Time, item: ReceivedItem) {
         let server = item.server;
         match item.received {
+            Received::Lineups(lineups) => {
+                if self.conns.context.learn(&lineups) {
+                    self.follow_roster();
+                }
+            }
             received if self.servers.get(1) == Some(&server) => {
                 self.on_probe_event(now, item.token, received)
             }
@@ -563,6 +589,9 @@ impl RelayLoop {
     fn change_gateway(&mut self, now: Time) {
         self.hang_up(self.servers[0]);
         self.servers.rotate_left(1);
+        if !self.conns.context.lineups.is_empty() {
+            self.follow_roster();
+        }
         self.gateway_info.lock().is_outdated |= self.gateway.is_ready;
         self.gateway_info.lock().suitable_until = None;
         self.are_addresses_stale = true;
@@ -628,7 +657,10 @@ impl RelayLoop {
         if let Some(file) = &self.file
             && std::mem::take(&mut self.are_addresses_stale)
         {
-            self.conns.update_addresses(&file.addresses(&self.conns.context));
+            let mut context = self.conns.context.clone();
+            file.update(&mut context);
+            self.conns.update_servers(context);
+            self.follow_roster();
         }
         let Some(token) = self.conns.dial(now, self.servers[0]) else { return };
         let is_ping_due = self.is_gateway_slow() && now.since(self.last_ping) >= PING_INTERVAL;

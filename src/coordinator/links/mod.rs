@@ -11,7 +11,7 @@ pub(crate) mod servers;
 
 use std::ops::{Deref, DerefMut};
 
-use crate::base::config::{BucketMap, Cut, Roster};
+use crate::base::config::{BucketMap, Cut, Lineups, Roster};
 use crate::base::types::{NodeId, Reason, Session, ShardId, Time};
 use crate::calls::ShardReach;
 use crate::coordinator::links::link::{ShardLink, TaskId, TaskKind};
@@ -53,6 +53,7 @@ impl DerefMut for ShardLinks {
 
 impl ShardLinks {
     pub(super) fn new(roster: Roster, map: BucketMap, now: Time) -> ShardLinks {
+        let last = ShardId(roster.clusters());
         let mut links = ShardLinks {
             all: Vec::new(),
             roster,
@@ -63,7 +64,7 @@ impl ShardLinks {
             next_task: 1,
             next_request: 1,
         };
-        links.extend_to(ShardId(roster.clusters()), now);
+        links.extend_to(last, now);
         links
     }
 
@@ -74,6 +75,19 @@ impl ShardLinks {
             let mut link = ShardLink::new(shard, self.roster.servers_of(shard), now);
             link.is_owner = shard.0 <= self.map.founders();
             self.all.push(link);
+        }
+    }
+
+    /// Takes those of `lineups` that are new. A search that is in progress or has failed starts
+    /// over, because one of the new servers may lead.
+    pub(super) fn learn(&mut self, now: Time, lineups: &Lineups) {
+        if !self.roster.learn(lineups) {
+            return;
+        }
+        for link in &mut self.all {
+            if link.servers.replace(self.roster.servers_of(link.shard)) {
+                link.search(now, self.next_request);
+            }
         }
     }
 

@@ -75,6 +75,19 @@ impl ShardServers {
         }
     }
 
+    /// Replaces the servers. Returns whether they have changed, and none of them is known to lead.
+    pub(crate) fn replace(&mut self, servers: impl Iterator<Item = NodeId>) -> bool {
+        let known = |server| (server, self.servers.get(&server).cloned().unwrap_or_default());
+        let servers: VecMap<NodeId, ProbedServer> = servers.map(known).collect();
+        let has_changed = !servers.keys().eq(self.servers.keys());
+        self.servers = servers;
+
+        if !self.contains(self.hint) {
+            self.hint = *self.servers.keys().next().expect("a cluster has servers");
+        }
+        has_changed && self.leader().is_none_or(|leader| !self.contains(leader))
+    }
+
     pub(crate) fn leader(&self) -> Option<NodeId> {
         match self.reach {
             ShardReach::Leader { server, .. } => Some(server),

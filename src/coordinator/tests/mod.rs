@@ -242,7 +242,7 @@ fn kinds(sent: &[(NodeId, ShardRequest)], to: NodeId) -> Vec<&'static str> {
         Command::Fence { .. } => "fence",
         Command::Close { .. } => "close",
         Command::Expire { .. } => "expire",
-        Command::Rejoin { .. } => "rejoin",
+        Command::Rejoin { .. } | Command::Lineup(_) => "rejoin",
         Command::Level { .. } => "level",
         Command::Clock { .. } => "clock",
         Command::MoreSessions => "more sessions",

@@ -38,7 +38,7 @@ impl Shards {
         let roster = topology.roster().with_clusters(clusters);
         let mut shards = Shards {
             coordinator: Coordinator::new(topology, topology.unmoved(), Timeouts::default(), START)
-                .with_roster(roster, START),
+                .with_roster(roster.clone(), START),
             banks: roster.shards().map(|shard| Bank::new(topology, shard)).collect(),
             journals: vec![Vec::new(); clusters.into()],
             now: START,

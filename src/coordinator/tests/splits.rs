@@ -128,8 +128,8 @@ impl Shards {
     fn restart(&mut self, new: fn(Topology, AccountMap, Timeouts, Time) -> Coordinator, clusters: u16) {
         let topology = self.coordinator.driver.topology;
         let roster = topology.roster().with_clusters(clusters);
-        self.coordinator =
-            new(topology, topology.unmoved(), Timeouts::default(), self.now).with_roster(roster, self.now);
+        self.coordinator = new(topology, topology.unmoved(), Timeouts::default(), self.now)
+            .with_roster(roster.clone(), self.now);
         self.under_way.clear();
         self.out = Output::default();
         for server in roster.servers() {
@@ -150,7 +150,7 @@ impl Shards {
         let topology = self.coordinator.driver.topology;
         let roster = topology.roster().with_clusters(self.child().0);
         let mut recoverer =
-            Recoverer::new(topology, Timeouts::default(), self.now).with_roster(roster, self.now);
+            Recoverer::new(topology, Timeouts::default(), self.now).with_roster(roster.clone(), self.now);
         let mut inputs: Vec<RecoveryInput> =
             roster.servers().map(|server| LinkEvent::Connected(server).into()).collect();
         inputs.push(input);

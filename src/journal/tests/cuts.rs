@@ -38,7 +38,7 @@ impl Growing {
         let roster = TOPOLOGY.roster().with_clusters(CLUSTERS);
         let found = |me| {
             let mut server = Server::found(me, Limits { journal_file_bytes: 4096, ..limits() });
-            server.shard = server.shard.with_roster(roster, server.now);
+            server.shard = server.shard.with_roster(roster.clone(), server.now);
             server.range.session = Session::new(BOTH[usize::from(me == ME)], 1);
             for other in roster.servers() {
                 server.turn(Input::Remote(LinkEvent::Connected(other)));
@@ -48,7 +48,7 @@ impl Growing {
         let servers: Vec<Server> = roster.servers().map(found).collect();
         let now = servers.iter().map(|server| server.now).max().expect("servers");
         let coordinator = Coordinator::hosted(TOPOLOGY, TOPOLOGY.unmoved(), Timeouts::default(), now)
-            .with_roster(roster, now);
+            .with_roster(roster.clone(), now);
         let accounts = (0..20).map(own).chain([account_in(BOTH[1], 0)]).collect();
         let (out, stamps) = Default::default();
         let mut bank = Growing {

@@ -120,6 +120,7 @@ impl Server {
             cluster_id: 1,
             topology: TOPOLOGY,
             server: me,
+            shard: TOPOLOGY.roster().shard_of(me),
             incarnation: 1,
             origin: Origin::Founder,
         };

@@ -81,6 +81,7 @@ impl PendingCommands {
             | AdminCommand::HandOver(_)
             | AdminCommand::ReleaseLevel
             | AdminCommand::Found
+            | AdminCommand::Amend { .. }
             | AdminCommand::Accounts { at_least: 1.. }
             | AdminCommand::Audit(AuditRequest::BeginWithVotes)
             | AdminCommand::Backup(
@@ -163,6 +164,11 @@ impl<D: SharedDisk> Node<D> {
 
         let who = self.conns.name(token);
         let reply = ReportDestination::Connection(token);
+        // M5: it would count the founders, or a majority of them.
+        if self.conns.is_of_the_last_release(token) && !self.conns.context.lineups.is_empty() {
+            let why = format!("{}: the servers of this bank have changed; upgrade the command", self.me);
+            return self.report(reply, AdminReport::Failed(why));
+        }
         if !command.is_open_to_all_users() && !self.conns.login(token).is_ok_and(Login::is_operator) {
             refusals::LOGINS.log(format_args!("{}: {who} may not send {command:?}", self.me));
             let why = format!("{}: this command needs a user with the role operator", self.me);
@@ -320,6 +326,10 @@ impl<D: SharedDisk> Node<D> {
             }
             AdminCommand::ReleaseLevel => self.release_level(state),
             AdminCommand::Found => self.allow_founding(&state.shard, inputs),
+            AdminCommand::Amend { version, amendment } => {
+                inputs.push(Input::Amend { version, amendment });
+                AdminReport::Done
+            }
             AdminCommand::Status => {
                 self.inspect(state, now);
                 self.publish(state, now);

@@ -74,7 +74,7 @@ impl Clocks {
         let has_two_clocks = shard.wall_clocks(now).nth(1).is_some();
         let differences = ClockDifferences {
             within_cluster: has_two_clocks.then(|| shard.clock_difference(now)),
-            between_clusters: between_clusters(shard.topology().roster(), shard.shard(), &clocks),
+            between_clusters: between_clusters(&shard.topology().roster(), shard.shard(), &clocks),
         };
 
         let duration = shard.timeouts().election() * PERSISTENCE;
@@ -117,7 +117,7 @@ pub(super) fn stamps_ahead(now: Time, shard: &Shard) -> Option<Finding> {
 
 /// Returns the largest difference between the median time of the cluster of shard `home` and that
 /// of any other cluster.
-fn between_clusters(roster: Roster, home: ShardId, clocks: &BTreeMap<NodeId, u64>) -> Option<Duration> {
+fn between_clusters(roster: &Roster, home: ShardId, clocks: &BTreeMap<NodeId, u64>) -> Option<Duration> {
     let time_of = |shard| median(roster.servers_of(shard).filter_map(|server| clocks.get(&server).copied()));
     let own = time_of(home)?;
     let others = clocks.keys().map(|server| roster.shard_of(*server)).filter(|shard| *shard != home);

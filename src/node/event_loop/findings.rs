@@ -200,9 +200,13 @@ impl<D: SharedDisk> Node<D> {
         let mut findings = self.connection_findings(now);
         // G2: a cluster that has not joined the bank yet may be stopped or deleted, so its servers
         // are not reported.
-        let counted =
-            state.shard.topology().roster().with_clusters(state.shard.bank().ledger().joined_clusters());
-        let matters = |server| counted.has_server(server) || counted.same_cluster(server, self.me);
+        let roster = state.shard.roster();
+        let counted = state.shard.topology().clusters.max(state.shard.bank().ledger().joined_clusters());
+        // M4: nor does anything depend on a server that has yet to join, or is leaving.
+        let matters = |server| {
+            (roster.shard_of(server).0 <= counted || roster.same_cluster(server, self.me))
+                && (roster.is_member(server) || server == self.me)
+        };
         findings.retain(|finding| finding.about.is_none_or(matters));
         findings.extend(self.partition(state).or_else(|| self.isolation(state, now, &findings)));
         if state.shard.is_silent() {
@@ -340,11 +344,12 @@ impl<D: SharedDisk> Node<D> {
             connections.iter().any(|finding| finding.about == Some(*server))
                 || *server != self.me && !is_connected(*server)
         };
-        let lost: Vec<NodeId> =
-            state.shard.topology().roster().servers_of(state.shard.shard()).filter(is_lost).collect();
-        let reached = self.peers.len() + 1 - lost.len();
+        let roster = state.shard.roster();
+        let own = state.shard.shard();
+        let lost: Vec<NodeId> = roster.members_of(own).filter(is_lost).collect();
+        let reached = roster.size_of(own) - lost.len();
         let (whom, first) = match state.shard.replica().standing(now) {
-            _ if reached < self.conns.context.roster().majority() => {
+            _ if reached < roster.majority_of(own) => {
                 (list(&lost), lost.iter().copied().find(|server| *server != self.me).unwrap_or(self.me))
             }
             Standing::Following(leader) if lost.contains(&leader) => (format!("its leader {leader}"), leader),

@@ -4,14 +4,14 @@
 //! which it arrives, and its reply leaves before the next sync. Through a socket, each would wait
 //! for one more sync.
 
-use std::collections::BTreeMap;
-
+use crate::base::config::Lineups;
 use crate::base::types::{ClientId, NodeId, Time};
 use crate::coordinator::LinkEvent;
 use crate::coordinator::message::ShardRequest;
 use crate::gateway::Gateway;
+use crate::net::context::Context;
 use crate::transport::connections::coordinator_io::{CoordinatorLinks, Refusals, input_of};
-use crate::transport::connections::{ConnectionRole, Conns, Endpoints, Received, ReceivedItem};
+use crate::transport::connections::{ConnectionRole, Conns, Received, ReceivedItem};
 
 /// The id by which a server's core knows its own gateway. No connection has this token.
 pub(super) const OWN_GATEWAY: ClientId = ClientId(0);
@@ -27,6 +27,8 @@ pub(super) struct GatewayLinks {
     /// The items on their way from `conns` to the gateway. The memory is reused.
     received: Vec<ReceivedItem>,
     rejections: Refusals,
+    /// The lineups that the dialled servers have sent, until the core has them.
+    pub lineups: Vec<Lineups>,
 }
 
 impl GatewayLinks {
@@ -38,6 +40,7 @@ impl GatewayLinks {
             conns,
             received: Vec::new(),
             rejections: Refusals::default(),
+            lineups: Vec::new(),
         }
     }
 
@@ -63,13 +66,8 @@ impl GatewayLinks {
     }
 
     /// Switches to new server addresses.
-    pub(super) fn move_to(
-        &mut self,
-        now: Time,
-        addresses: &BTreeMap<NodeId, Endpoints>,
-        gateway: &mut Gateway,
-    ) {
-        self.conns.update_addresses(addresses, &mut self.received);
+    pub(super) fn update_servers(&mut self, now: Time, context: &Context, gateway: &mut Gateway) {
+        self.conns.update_servers(context, &mut self.received);
         self.pass_on(now, gateway);
     }
 
@@ -86,7 +84,9 @@ impl GatewayLinks {
             {
                 log::error!("gateway: {why}");
             }
-            if let Some(input) = input_of(item) {
+            if let Received::Lineups(lineups) = item.received {
+                self.lineups.push(lineups);
+            } else if let Some(input) = input_of(item) {
                 gateway.receive(now, input);
             }
         }

@@ -50,6 +50,7 @@ mod preferred_leaders;
 mod reachability;
 mod rejoining;
 mod round_trips;
+mod servers;
 mod settings;
 mod state;
 mod statements;
@@ -70,7 +71,7 @@ use parking_lot::Mutex;
 
 use crate::base::clock::{Clock, until, uptime};
 use crate::base::codec::{Hello, Mismatch, Opener, kind};
-use crate::base::config::Settings;
+use crate::base::config::{Lineups, Settings};
 use crate::base::types::{ClientId, NodeId, Slot, Time};
 use crate::coordinator::LinkEvent;
 use crate::coordinator::message::{ServerRefusal, ShardRequest, ShardResponse};
@@ -271,6 +272,8 @@ struct DeferredWork<D> {
     /// Events of the links to other clusters, such as a request that could not be sent. The core
     /// gets them in the next turn.
     link_events: Vec<LinkEvent>,
+    /// The lineups that the core has yet to get.
+    lineups: Vec<Lineups>,
     /// When the old parts of the log are removed next.
     retire_at: Time,
 }
@@ -346,7 +349,6 @@ impl<D: SharedDisk> Node<D> {
         let registry = poll.registry();
         let listeners = Listeners::open(registry, [LISTENER, SECOND_LISTENER], listeners, now)?;
         let me = shard.id();
-        let topology = context.topology;
         let incarnation = wal.identity().incarnation;
         let statements = Statements::new(me, waker.clone());
         let gateway_waker = waker.clone();
@@ -409,12 +411,13 @@ impl<D: SharedDisk> Node<D> {
             statement_requests: StatementRequests::default(),
             statements,
             link_events: Vec::new(),
+            lineups: Vec::new(),
             retire_at: now + RETIRE_INTERVAL,
         };
 
         let node = Node {
             me,
-            peers: topology.roster().peers_of(me).collect(),
+            peers: shard.roster().peers_of(me).collect(),
             opener,
             clock,
             state: state.clone(),
@@ -469,6 +472,7 @@ impl<D: SharedDisk> Node<D> {
         } else {
             self.serve_clients(state, now, received, inputs);
             self.turn(state, now, inputs)?;
+            self.follow_roster(state, now, inputs);
         }
         // 3. Publish the status, and send the remaining replies.
         let sync = self.publisher.turn().commits.last().copied();
@@ -608,6 +612,8 @@ impl<D: SharedDisk> Node<D> {
         }
         inputs.extend(self.admission.other_timeouts.take_change());
         inputs.extend(self.operator.new_direction.take());
+        let lineups = self.deferred.lineups.drain(..).chain(self.gateway_links.lineups.drain(..));
+        inputs.extend(lineups.map(Input::Lineups));
         if state.shard.next_deadline() <= now {
             inputs.push(Input::Timer { random: rand::random() });
         }
@@ -747,7 +753,9 @@ impl<D: SharedDisk> Node<D> {
                 self.conns.return_capabilities(token);
                 return;
             }
+            Received::Lineups(lineups) => return self.deferred.lineups.push(lineups),
             Received::Capabilities(theirs) => {
+                self.conns.send_lineups(token);
                 let ConnectionRole::Peer(server) = role else { return };
                 self.record_timeouts(server, token);
                 return inputs.push(Input::Supports { server, level: theirs.highest_level });

@@ -97,8 +97,7 @@ impl Ports for NodePorts<'_> {
     }
 
     fn testimony(&mut self, to: NodeId, testimony: Testimony) {
-        let topology = self.conns.context.topology;
-        let is_peer = topology.roster().same_cluster(to, self.me);
+        let is_peer = self.conns.context.roster().same_cluster(to, self.me);
         let opener = if is_peer { self.opener } else { Opener::Client };
         if let Some(token) = self.conns.dial(self.now, to, opener) {
             let capabilities = self.conns.capabilities;

@@ -7,10 +7,9 @@ use std::time::Duration;
 use crate::base::config::Timeouts;
 use crate::base::types::{NodeId, Time};
 use crate::base::vec_map::VecMap;
+use crate::node::event_loop::Node;
 use crate::node::event_loop::clocks::name_or_count;
-use crate::node::event_loop::findings::Probes;
 use crate::node::event_loop::state::NodeState;
-use crate::node::event_loop::{FIRST_PROBE, Node};
 use crate::shard::Input;
 use crate::transport::admin::config_changes::ConfigState;
 use crate::transport::admin::findings::{Finding, FindingKind};
@@ -96,7 +95,7 @@ impl<D: SharedDisk> Node<D> {
         self.admission.other_timeouts.has_changed |= before.is_none_or(|(_, before)| before != timeouts);
     }
 
-    /// Switches to the addresses, clock offset and preferred leaders in the reloaded configuration
+    /// Switches to the servers, clock offset and preferred leaders in the reloaded configuration
     /// file, and keeps its findings for the next inspection.
     pub(super) fn apply_config(
         &mut self,
@@ -105,28 +104,15 @@ impl<D: SharedDisk> Node<D> {
         config: Arc<ConfigState>,
         inputs: &mut Vec<Input>,
     ) {
-        if config.addresses != self.conns.context.addresses {
-            let mut closed = Vec::new();
-            self.conns.update_addresses(&config.addresses, &mut closed);
-            self.handle_items(state, now, &mut closed, inputs);
-            self.gateway_links.move_to(now, &config.addresses, &mut self.gateway);
-            let mut probing = self.inspection.probes.take().map(|probes| probes.conns);
-            if let Some(conns) = &mut probing {
-                conns.update_addresses(&config.addresses, &mut Vec::new());
-            }
-            let conns = || probing.map_or_else(|| self.conns.sibling(FIRST_PROBE), Ok);
-            self.inspection.probes = Probes::of(self.me, &self.conns.context, conns).unwrap_or_else(|e| {
-                log::warn!("{} cannot check the client addresses of its cluster: {e}", self.me);
-                None
-            });
-        }
-
         self.conns.context.clock_offset = config.clock_offset;
         state.shard.set_clock_offset(config.clock_offset);
 
         self.conns.context.preferred_leaders.clone_from(&config.preferred_leaders);
         self.reports.preference.is_preferred = self.conns.context.is_preferred_leader(self.me);
+
+        self.deferred.lineups.push(config.lineups.clone());
         self.operator.latest_config = Some(config);
+        self.use_servers(state, now, self.conns.context.clone(), inputs);
     }
 }
 

@@ -134,6 +134,7 @@ mod tests {
 
     use super::*;
     use crate::base::config::Topology;
+    use crate::base::types::ShardId;
     use crate::base::types::{AccountId, NodeId, Origin, Time};
     use crate::runner::cluster::{IfUnformatted, open_log};
     use crate::shard::drive::{self, ServerConfig};
@@ -145,7 +146,7 @@ mod tests {
         let config = ServerConfig::new(NodeId(1), Topology::default());
         let blank = IfUnformatted::Format(1, Origin::Founder);
         let (mut wal, recovered) =
-            open_log(dir.path(), config.server, config.topology, None, blank).expect("a log");
+            open_log(dir.path(), config.server, config.topology, ShardId(1), None, blank).expect("a log");
         let shard = drive::restore(config, Time::default(), 0, &mut wal, recovered).expect("a core");
         let state = NodeState::new_shared(shard, wal);
         let reader = StateReader::new(&state);
@@ -164,7 +165,7 @@ mod tests {
         drop(turn);
         assert_eq!(read().err(), Some(StateReadError::Stopped), "P1: the state of a failed turn is shown");
         drop(state);
-        open_log(dir.path(), NodeId(1), Topology::default(), None, IfUnformatted::Refuse)
+        open_log(dir.path(), NodeId(1), Topology::default(), ShardId(1), None, IfUnformatted::Refuse)
             .expect("a free directory");
     }
 }

@@ -21,7 +21,8 @@ fn node_in(dir: &std::path::Path) -> (Node<FileDisk>, Poll) {
 }
 
 fn node_of(topology: Topology, dir: &std::path::Path) -> (Node<FileDisk>, Poll) {
-    let log = open_log(dir, ME, topology, None, IfUnformatted::Format(1, Origin::Founder)).expect("a log");
+    let log = open_log(dir, ME, topology, ShardId(1), None, IfUnformatted::Format(1, Origin::Founder))
+        .expect("a log");
     let context = Context::new(1, topology, Timeouts::default(), Default::default());
     let (poll, waker) = poll_and_waker().expect("a poll");
     let control = crossbeam::channel::never();

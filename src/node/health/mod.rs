@@ -132,7 +132,7 @@ impl ClusterHealth {
             disconnected,
             unready,
             findings,
-            has_majority: connected.len() >= topology.roster().majority(),
+            has_majority: connected.len() >= topology.roster().founding_majority(),
             level: connected.iter().map(|status| status.level).max().unwrap_or(0),
         }
     }

@@ -50,14 +50,32 @@ pub(crate) fn look(context: &Context) -> (VecMap<NodeId, StatusResult>, BankHeal
     (statuses, health)
 }
 
+/// Queries all servers, and teaches `context` the changes of servers that any of them knows. It
+/// then queries the new servers, too. Returns the statuses of all listed servers.
+pub(crate) fn learn_servers(context: &mut Context) -> VecMap<NodeId, StatusResult> {
+    loop {
+        let statuses = ask_all(context);
+        let mut has_learned = false;
+        for status in statuses.values().flatten() {
+            has_learned |= context.learn(&status.lineup.known);
+        }
+        if !has_learned {
+            return statuses;
+        }
+    }
+}
+
 /// Returns the context without the added clusters that have not joined according to any server
 /// (G2).
 pub(crate) fn counted(context: &Context) -> Context {
     let mut counted = context.clone();
-    let founders = context.topology.roster();
-    if context.roster() != founders {
-        let roster = founders.with_clusters(joined_clusters(ask_all(context).values().flatten()));
-        counted.addresses.retain(|server, _| roster.has_server(*server));
+    let roster = context.roster();
+    let founders = context.topology.clusters;
+    if roster.clusters() > founders {
+        let joined = founders.max(joined_clusters(ask_all(context).values().flatten()));
+        let lineups = context.lineups.iter().filter(|(shard, _)| shard.0 <= joined);
+        counted.lineups = lineups.map(|(shard, lineup)| (shard, lineup.clone())).collect();
+        counted.addresses.retain(|server, _| roster.shard_of(*server).0 <= joined);
     }
     counted
 }

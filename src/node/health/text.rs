@@ -28,7 +28,7 @@ fn complaint(cluster: &ClusterHealth) -> Option<String> {
 impl BankHealth {
     pub(crate) fn new(topology: Topology, roster: Roster, answers: &StatusByServer<'_>) -> BankHealth {
         let clusters = roster.shards().map(|shard| ClusterHealth::new(shard, &topology, answers)).collect();
-        BankHealth { topology, clusters, outdated_file: outdated_file(roster, answers.values().copied()) }
+        BankHealth { topology, clusters, outdated_file: outdated_file(&roster, answers.values().copied()) }
     }
 
     /// See [`ClusterHealth::blame_partition`].

@@ -180,7 +180,11 @@ impl ServerCollector {
             "1 while this server leads its cluster and can decide transactions, even if it is not ready",
             u64::from(leads(&self.status, self.uptime)),
         )?;
-        page.gauge("ballot_round", "Round of the highest ballot promised", self.status.ballot.round)?;
+        page.gauge(
+            "ballot_round",
+            "Round of the highest ballot promised",
+            self.status.ballot.round_in_epoch(),
+        )?;
         page.gauge("decided_slot", "The last slot that this server knows as decided", self.status.decided.0)?;
         page.gauge("applied_slot", "The last slot that is applied to the accounts", self.status.applied.0)?;
         page.gauge(

@@ -111,7 +111,7 @@ impl ServerPages {
         let refused_configs = self.config.lock().as_ref().map_or(0, |config| config.failed_reloads);
         exposition::MetricsContext {
             refused_configs,
-            roster: self.roster,
+            roster: self.roster.clone(),
             started: self.started,
             wall: Duration::from_nanos(wall_time()).as_secs_f64(),
             security: self.security.as_ref().map(|security| security.status()),

@@ -558,6 +558,7 @@ impl Alone {
             dir.path(),
             me,
             topology,
+            topology.roster().shard_of(me),
             Some(cluster_id),
             IfUnformatted::Format(cluster_id, Origin::Founder),
         )

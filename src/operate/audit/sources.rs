@@ -295,7 +295,7 @@ impl AuditSources {
         }
         let mut sources = AuditSources::of_joined_clusters(first.topology, found);
         for shard in (1..).map(ShardId).take(sources.shards.len()) {
-            memories.compare(shard, roster.majority(), &mut sources.differences);
+            memories.compare(shard, roster.founding_majority(), &mut sources.differences);
         }
         Ok(sources)
     }

@@ -208,7 +208,7 @@ fn usable_servers(config: &ClusterConfig, path: &Path) -> Result<(Vec<Status>, V
     for shard in config.context.topology.roster().shards() {
         let of_shard = absent.iter().filter(|(server, _)| roster.shard_of(*server) == shard);
         let why: Vec<&str> = of_shard.map(|(_, why)| why.as_str()).collect();
-        if roster.cluster_size() - why.len() < roster.majority() {
+        if roster.founding_size() - why.len() < roster.founding_majority() {
             return Err(CommandError::failure(format!(
                 "{shard}: a backup needs a majority of its servers ({}); start or upgrade them, or name their \
                  directories instead of --config",

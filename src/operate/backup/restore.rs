@@ -307,7 +307,7 @@ impl NewBank<'_> {
             // add`.
             let roster = topology.roster().with_clusters(listed);
             let idle = roster.shards().skip(banks.len()).flat_map(|shard| roster.servers_of(shard));
-            format_founders(to, cluster_id, topology, idle)?;
+            format_founders(to, cluster_id, topology, &topology.roster(), idle)?;
             self.write_directories(to)?;
             Ok(format!("{}cluster id {cluster_id:032x}\n{instructions}", describe_time(banks)))
         })
@@ -328,10 +328,16 @@ impl NewBank<'_> {
             for server in servers() {
                 // W3: if the server was readmitted with a new disk, only that disk's
                 // incarnation is valid.
-                let known = bank.members().get(&server);
+                let known = bank.disks().get(&server);
                 let incarnation = known.map_or_else(rand::random, |known| known.incarnation.0);
-                let identity =
-                    DirectoryIdentity { cluster_id, topology, server, incarnation, origin: Origin::Founder };
+                let identity = DirectoryIdentity {
+                    cluster_id,
+                    topology,
+                    server,
+                    shard: topology.roster().shard_of(server),
+                    incarnation,
+                    origin: Origin::Founder,
+                };
                 write_server(&server_dir(to, server), identity, bank, &memory, held_level)?;
             }
             journal.write_to(&servers().map(|server| server_dir(to, server)).collect::<Vec<_>>(), &events)?;

@@ -67,7 +67,7 @@ pub(super) fn await_servers(args: &SplitArgs, context: &Context) -> Result<Vec<S
             return Err(CommandError::failure(advise_start(context, &args.config)));
         }
         if let Some(why) =
-            outdated_file(context.roster(), &statuses).or_else(|| outdated_servers(args, &statuses))
+            outdated_file(&context.roster(), &statuses).or_else(|| outdated_servers(args, &statuses))
         {
             return Err(CommandError::failure(why));
         }

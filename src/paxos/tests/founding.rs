@@ -4,7 +4,7 @@ use std::assert_matches;
 
 use super::*;
 use crate::base::types::{Loss, Origin, Rejoined, Vote};
-use crate::paxos::{Membership, RejoinCodec};
+use crate::paxos::{EntryCodec, Membership};
 
 const S4: NodeId = NodeId(4);
 const S5: NodeId = NodeId(5);
@@ -15,7 +15,8 @@ fn disk(n: u8) -> Incarnation {
 }
 
 /// A founding entry here consists of the round of its ballot and two bytes for each disk.
-const NAMES: RejoinCodec = RejoinCodec {
+const NAMES: EntryCodec = EntryCodec {
+    read_lineups: |_| Vec::new(),
     read: |value| match &value.0[..] {
         [round, disks @ ..] if disks.len() % 2 == 0 => {
             let known = |n| Rejoined { incarnation: disk(n), ballot: Ballot::new(u64::from(*round), S1) };

@@ -400,12 +400,12 @@ fn a_snapshot_leaves_the_votes_above_it() {
     let votes = (4..8).map(|n| (Ballot::new(1, S2), Value::from_slice(&[n]))).collect();
     let start = DurableState { promised: Ballot::new(2, S3), decided: Slot(3), votes };
     let mut s1 = Replica::new(S1, vec![S1, S2, S3], Timeouts::default(), Time(0), 1, start);
-    step(&mut s1, Time(1), |r, out| r.install(Time(1), Slot(5), out));
+    step(&mut s1, Time(1), |r, out| r.install(Time(1), Slot(5), None, out));
     assert_eq!((s1.promised(), s1.decided(), s1.position()), (Ballot::new(2, S3), Slot(5), Slot(5)));
     assert_eq!(s1.entry(Slot(5)), None);
     assert_eq!(s1.entry(Slot(6)), Some(&(Ballot::new(1, S2), Value::from_slice(&[6]))));
     assert_eq!(s1.entry(Slot(7)), Some(&(Ballot::new(1, S2), Value::from_slice(&[7]))));
-    step(&mut s1, Time(2), |r, out| r.install(Time(2), Slot(100), out));
+    step(&mut s1, Time(2), |r, out| r.install(Time(2), Slot(100), None, out));
     let accept = Accept {
         ballot: Ballot::new(2, S3),
         decided: Slot(100),

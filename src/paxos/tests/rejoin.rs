@@ -5,7 +5,7 @@ use std::assert_matches;
 
 use super::*;
 use crate::base::types::{Origin, Rejoined};
-use crate::paxos::{Membership, RejoinCodec};
+use crate::paxos::{EntryCodec, Membership};
 
 const NEW: Incarnation = Incarnation(9);
 const S4: NodeId = NodeId(4);
@@ -24,8 +24,8 @@ fn names(value: &Value) -> Vec<(NodeId, Rejoined)> {
 }
 
 /// Reads values, and writes no founding entry.
-fn reading(read: fn(&Value) -> Vec<(NodeId, Rejoined)>) -> RejoinCodec {
-    RejoinCodec { read, write: |_| unreachable!() }
+fn reading(read: fn(&Value) -> Vec<(NodeId, Rejoined)>) -> EntryCodec {
+    EntryCodec { read, read_lineups: |_| Vec::new(), write: |_| unreachable!() }
 }
 
 fn replica(founder: bool, servers: &[NodeId]) -> Replica {

@@ -108,7 +108,17 @@ fn create_bank(topology: Topology, data: &Path) -> Result<BankLogs, CommandError
     let cluster_id = rand::random();
     let blank = IfUnformatted::Format(cluster_id, Origin::Founder);
     let open = |server| {
-        Ok((server, open_log(&server_dir(data, server), server, topology, Some(cluster_id), blank)?))
+        Ok((
+            server,
+            open_log(
+                &server_dir(data, server),
+                server,
+                topology,
+                topology.roster().shard_of(server),
+                Some(cluster_id),
+                blank,
+            )?,
+        ))
     };
     let logs = VecMap::from_iter(in_parallel("opening", topology.roster().servers(), open)?);
     Ok(BankLogs { cluster_id, logs, excluded: VecMap::new() })
@@ -122,7 +132,7 @@ fn check_majorities(topology: &Topology, excluded: &VecMap<NodeId, String>) -> R
     for shard in topology.roster().shards() {
         let servers = topology.roster().servers_of(shard);
         let why: Vec<&str> = servers.filter_map(|server| Some(excluded.get(&server)?.as_str())).collect();
-        if topology.roster().cluster_size() - why.len() < topology.roster().majority() {
+        if topology.roster().founding_size() - why.len() < topology.roster().founding_majority() {
             let what = format!(
                 "{}; without that directory, {shard} has no majority; keep it for inspection",
                 why.join("; ")

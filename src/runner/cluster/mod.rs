@@ -22,6 +22,7 @@ use tempfile::TempDir;
 
 use crate::base::clock::Clock;
 use crate::base::config::{Limits, Settings, Timeouts, Topology};
+use crate::base::types::ShardId;
 use crate::base::types::{NodeId, Origin, Slot};
 use crate::base::vec_map::VecMap;
 use crate::journal::{self, Inventory};
@@ -207,6 +208,7 @@ pub(crate) fn open_log(
     dir: &Path,
     server: NodeId,
     topology: Topology,
+    shard: ShardId,
     cluster_id: Option<u128>,
     blank: IfUnformatted,
 ) -> Result<(Wal<FileDisk>, RecoveredLog), CommandError> {
@@ -229,10 +231,21 @@ pub(crate) fn open_log(
             )));
         }
         let identity =
-            DirectoryIdentity { cluster_id, topology, server, incarnation: rand::random(), origin };
+            DirectoryIdentity { cluster_id, topology, server, shard, incarnation: rand::random(), origin };
         return format_log(disk, identity).and_then(Wal::open_formatted).map_err(with_dir);
     }
-    Wal::open(disk, ExpectedIdentity { cluster_id, topology, server }).map_err(with_dir)
+
+    let (wal, recovered) =
+        Wal::open(disk, ExpectedIdentity { cluster_id, topology, server }).map_err(with_dir)?;
+    let found = wal.identity().shard;
+    if found != shard {
+        let why = format!(
+            "belongs to C{}, but the configuration has {server} in C{}; use the bank's latest configuration",
+            found.0, shard.0
+        );
+        return Err(CommandError::usage(why).about(dir.display()));
+    }
+    Ok((wal, recovered))
 }
 
 struct LocalServer {
@@ -491,7 +504,7 @@ impl ThreadFleet {
         // Usually the first server of each cluster leads. This assigns the first servers to
         // different cores.
         let topology = &self.context.topology;
-        let within = server.index() % topology.roster().cluster_size();
+        let within = server.index() % topology.roster().founding_size();
         let recorder = self.recorder.clone();
         let core_index = self.settings.pinned.then(|| topology.roster().shard_of(server).index() + within);
         let state = StateReader::new(&setup.state);
@@ -512,7 +525,14 @@ impl ThreadFleet {
 
     fn start_again(&mut self, server: NodeId, blank: IfUnformatted) -> Result<(), CommandError> {
         let dir = server_dir(self.data.path(), server);
-        let log = open_log(&dir, server, self.context.topology, Some(self.context.cluster_id), blank)?;
+        let log = open_log(
+            &dir,
+            server,
+            self.context.topology,
+            self.context.roster().shard_of(server),
+            Some(self.context.cluster_id),
+            blank,
+        )?;
         self.spawn(self.restore(server, log)?)
     }
 
@@ -625,14 +645,20 @@ pub fn prepare<D: SharedDisk>(
     let sized = Limits::for_machine(cores, crate::base::os::total_memory(), context.readers);
     let limits = Limits { snapshot_bytes, keys, key_ms, locks, clock_offset, ..sized };
     let journal_stored = journal::contiguous_end(wal.disk()).or_usage(server)?;
-    let config = ServerConfig { server, topology: context.topology, timeouts, limits, journal_stored };
+    let config = ServerConfig {
+        server,
+        topology: context.topology,
+        roster: context.roster(),
+        timeouts,
+        limits,
+        journal_stored,
+    };
     let shard = drive::restore(config, clock.now(), rand::random(), &mut wal, recovered).or_usage(server)?;
     crate::wal::check_hold(wal.held_level(), shard.bank().rules()).or_usage(server)?;
     let retention = Retention { audit_bytes: keep.audit_bytes(), audit_age: keep.audit_age() };
     let wal = wal.with_retention(retention).or_usage(server)?;
     let LoopResources { poll, waker, listeners, control, status, admin, reach } = resources;
-    let shard =
-        drive::make_witness(shard.with_roster(context.roster(), clock.now()), rand::random(), &wal, reach);
+    let shard = drive::make_witness(shard, rand::random(), &wal, reach);
     let state = NodeState::new_shared(shard, wal);
     Ok(Setup {
         context,

@@ -52,7 +52,7 @@ impl Processes {
         for server in context.roster().servers() {
             let state = match fleet.ask_unless_down(server, AdminCommand::Status)? {
                 Some(AdminReport::Status(status))
-                    if let Some(why) = outdated_file(context.roster(), [&*status]) =>
+                    if let Some(why) = outdated_file(&context.roster(), [&*status]) =>
                 {
                     return Err(CommandError::usage(why));
                 }

@@ -26,7 +26,7 @@ fn entries(dir: &Path) -> Vec<String> {
 fn a_directory_that_is_not_there_is_refused_and_not_made() {
     let data = tempfile::tempdir().expect("a directory");
     let dir = data.path().join("S1");
-    let refused = open_log(&dir, NodeId(1), Topology::default(), None, IfUnformatted::Refuse)
+    let refused = open_log(&dir, NodeId(1), Topology::default(), ShardId(1), None, IfUnformatted::Refuse)
         .expect_err("it is refused");
     assert!(refused.message.contains("S1") && refused.message.contains("--format"), "{refused}");
     assert_eq!(entries(data.path()), Vec::<String>::new());

@@ -29,7 +29,7 @@ impl PlannedCrash {
     pub(super) fn screen(
         &mut self,
         coordinator: &Coordinator,
-        roster: Roster,
+        roster: &Roster,
         sends: &mut Vec<(NodeId, ShardRequest)>,
     ) {
         sends.retain(|(to, request)| {

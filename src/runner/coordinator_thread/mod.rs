@@ -429,7 +429,7 @@ impl CoordinatorLoop {
             let roster = self.io.conns.context.roster();
             let answers = self.io.end_turn_screened(now, &mut out, |coordinator, sends| {
                 if let Some(crash) = &mut self.crash {
-                    crash.screen(coordinator, roster, sends);
+                    crash.screen(coordinator, &roster, sends);
                 }
                 if let Some((recorder, me)) = recording(&self.tap) {
                     recorder.add(coordinator_sends(recorder.now(), *me, coordinator, sends));

@@ -15,8 +15,8 @@
 //! live servers have sent the same view. A view in which digests differ is sent to all servers
 //! whenever it grows, because under load the next agreed slot comes before the heartbeat.
 //!
-//! In a cluster of n servers, a server draws one of these conclusions from a view that contains its
-//! own report:
+//! In a cluster of n members, a server draws one of these conclusions from a view that contains its
+//! own report. Only the reports of its present members count, also for an earlier slot (M1).
 //!
 //! * *Agreed*: a majority of the n servers reported this server's digest. The highest slot with
 //!   this conclusion is *confirmed*.
@@ -49,7 +49,7 @@
 //! Deliberately absent: the content of a digest, and the recovery from a difference. A restarted
 //! server recomputes its state from its log.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 
@@ -108,21 +108,22 @@ enum Conclusion {
 }
 
 impl DigestView {
-    fn conclude(&self, me: NodeId, servers: usize) -> Conclusion {
+    fn conclude(&self, me: NodeId, members: &BTreeSet<NodeId>) -> Conclusion {
         let Some(mine) = self.reports.get(&me) else { return Conclusion::Open };
         let mut counts: VecMap<u64, usize> = VecMap::new();
-        for digest in self.reports.values() {
+        for digest in members.iter().filter_map(|member| self.reports.get(member)) {
             *counts.entry(*digest).or_default() += 1;
         }
         let most = counts.values().copied().max().unwrap_or(0);
-        let majority = servers / 2 + 1;
-        if counts[mine] >= majority {
+        let missing = members.len() - counts.values().sum::<usize>();
+        let majority = members.len() / 2 + 1;
+        if counts.get(mine).is_some_and(|count| *count >= majority) {
             Conclusion::Agreed(*mine)
         } else if most >= majority {
             Conclusion::Outvoted
-        } else if most + (servers - self.reports.len()) < majority {
+        } else if most + missing < majority {
             Conclusion::Hopeless
-        } else if counts.len() > 1 {
+        } else if counts.keys().any(|digest| digest != mine) {
             Conclusion::Disputed
         } else {
             Conclusion::Open
@@ -134,12 +135,11 @@ impl DigestView {
         self.reports.values().any(|digest| Some(digest) != first)
     }
 
-    /// Returns the number of servers, including this one, that have a report in this view and have
+    /// Returns the number of members that have a report in this view, and are this server or have
     /// sent exactly this view.
-    fn backing(&self) -> usize {
-        let backs =
-            |(id, shown): &(&NodeId, &Reports)| self.reports.contains_key(id) && **shown == self.reports;
-        1 + self.peer_views.iter().filter(backs).count()
+    fn backing(&self, me: NodeId, members: &BTreeSet<NodeId>) -> usize {
+        let has_view = |id: &NodeId| *id == me || self.peer_views.get(id) == Some(&self.reports);
+        members.iter().filter(|id| self.reports.contains_key(id) && has_view(id)).count()
     }
 }
 
@@ -192,6 +192,7 @@ pub(crate) struct DigestComparison {
     me: NodeId,
     /// The servers of the cluster, this one included.
     servers: Vec<NodeId>,
+    members: BTreeSet<NodeId>,
     /// Every multiple of this number is an agreed slot.
     slot_interval: u64,
     /// The time between two transmissions of the latest view.
@@ -222,6 +223,7 @@ impl DigestComparison {
         assert!(slot_interval > 0, "P4: some slot is an agreed one");
         DigestComparison {
             me,
+            members: servers.iter().copied().collect(),
             servers,
             slot_interval,
             resend_interval: timeouts.heartbeat(),
@@ -239,6 +241,16 @@ impl DigestComparison {
     /// Sets the distance between regular agreed slots. Must be called before the first report.
     pub(crate) fn with_slot_interval(self, slot_interval: u64) -> DigestComparison {
         DigestComparison { slot_interval, ..self }
+    }
+
+    /// Sets the servers to exchange reports with, and those whose reports count.
+    pub(crate) fn set_servers(&mut self, peers: &[NodeId], members: &BTreeSet<NodeId>) {
+        self.servers = peers.iter().copied().chain([self.me]).collect();
+        self.members.clone_from(members);
+        for view in self.views.values_mut() {
+            view.reports.retain(|server, _| self.servers.contains(server));
+            self.has_new_reports = true;
+        }
     }
 
     /// Sets the time between two transmissions of the latest view.
@@ -365,10 +377,10 @@ impl DigestComparison {
             return;
         }
         self.dispute_ends = None;
-        let majority = self.servers.len() / 2 + 1;
+        let majority = self.members.len() / 2 + 1;
         let mut stop = None;
         for (slot, view) in &self.views {
-            if let Conclusion::Agreed(digest) = view.conclude(self.me, self.servers.len())
+            if let Conclusion::Agreed(digest) = view.conclude(self.me, &self.members)
                 && self.confirmed.is_none_or(|(confirmed, _)| confirmed < *slot)
             {
                 self.confirmed = Some((*slot, digest));
@@ -387,7 +399,7 @@ impl DigestComparison {
             let conclusion = if *slot <= confirmed_slot {
                 Conclusion::Open
             } else {
-                view.conclude(self.me, self.servers.len())
+                view.conclude(self.me, &self.members)
             };
             if !matches!(conclusion, Conclusion::Disputed) {
                 view.disputed_since = None;
@@ -400,7 +412,7 @@ impl DigestComparison {
                     let ends = *view.disputed_since.get_or_insert(now) + self.dispute_timeout;
                     if now < ends {
                         self.dispute_ends = Some(self.dispute_ends.map_or(ends, |e| e.min(ends)));
-                    } else if view.backing() >= majority {
+                    } else if view.backing(self.me, &self.members) >= majority {
                         stop = stop.or(Some((*slot, false)));
                     }
                 }

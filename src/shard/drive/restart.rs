@@ -1,12 +1,12 @@
 //! Restores a server from its disk.
 
 use crate::bank::{Bank, ImageError, IncomingImage, SlotEffects, command};
-use crate::base::config::{Limits, Stagger, Timeouts, Topology, limits};
+use crate::base::config::{Limits, Lineup, Lineups, Roster, Stagger, Timeouts, Topology, limits};
 use crate::base::types::{NodeId, ShardId, Slot, SnapshotInfo, Time};
-use crate::paxos::{DurableState, Membership, RejoinCodec, Replica};
+use crate::paxos::{DurableState, EntryCodec, Membership, Replica};
 use crate::shard::named::journal::needs_confirmation;
 use crate::shard::{CommitList, JournalTail, ReplayedParts, Shard, SnapshotSchedule};
-use crate::wal::{RecoveredLog, StableLog, StorageError};
+use crate::wal::{DirectoryIdentity, RecoveredLog, StableLog, StorageError};
 
 fn io_error(source: std::io::Error) -> StorageError {
     StorageError::Io { file: "the write-ahead log".into(), doing: "reading it back", source }
@@ -47,7 +47,7 @@ fn replay(
     bank: &mut Bank,
     replayed: &mut ReplayedParts,
     decided: Slot,
-    config: ServerConfig,
+    config: &ServerConfig,
     wal: &impl StableLog,
 ) -> Result<Option<(Slot, u64)>, StorageError> {
     let ReplayedParts { snapshot_schedule, commit_list, tail } = replayed;
@@ -92,10 +92,12 @@ fn replay(
 }
 
 /// The configuration with which a server is restored.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub struct ServerConfig {
     pub server: NodeId,
     pub topology: Topology,
+    /// It has to know `server`, or else its number gives its cluster.
+    pub roster: Roster,
     pub timeouts: Timeouts,
     pub limits: Limits,
     /// The position up to which the journal is stored in finished files. A restart keeps only the
@@ -109,10 +111,21 @@ impl ServerConfig {
         ServerConfig {
             server,
             topology,
+            roster: topology.roster(),
             timeouts: Timeouts::default(),
             limits: Limits::default(),
             journal_stored: 0,
         }
+    }
+
+    /// Returns a configuration that is good enough to read a directory, but not to serve from it.
+    pub fn of_directory(identity: &DirectoryIdentity) -> ServerConfig {
+        let DirectoryIdentity { topology, server, shard, .. } = *identity;
+        let mut config = ServerConfig::new(server, topology);
+        if config.roster.shard_of(server) != shard {
+            config.roster = config.roster.with_lineups(Lineups::of(shard, Lineup::founding([server])));
+        }
+        config
     }
 }
 
@@ -126,20 +139,17 @@ pub fn restore(
     recovered: RecoveredLog,
 ) -> Result<Shard, StorageError> {
     let ServerConfig { server: me, topology, timeouts, limits, .. } = config;
-    let id = topology.roster().shard_of(me);
+    let id = config.roster.shard_of(me);
+    let roster = config.roster.with_clusters(id.0);
     let mut bank =
         load(topology, id, recovered.snapshot, |slot, n| wal.read_piece(slot, n))?.with_limits(&limits);
     let mut replayed = ReplayedParts {
-        snapshot_schedule: SnapshotSchedule::new(
-            &limits,
-            &bank,
-            Stagger::of(config.topology.roster(), config.server),
-        ),
+        snapshot_schedule: SnapshotSchedule::new(&limits, &bank, Stagger::of(&roster, me)),
         commit_list: CommitList::new(recovered.commits_listed_to.max(bank.applied()), limits.digest_slots),
         tail: JournalTail::default(),
     };
     replayed.tail.skip_to_snapshot(Slot::ZERO, bank.ledger().head());
-    let agreed = replay(&mut bank, &mut replayed, recovered.decided, config, wal)?;
+    let agreed = replay(&mut bank, &mut replayed, recovered.decided, &config, wal)?;
     // P2: the votes of a server follow its decided slot without a gap.
     let expected = (recovered.decided.0 + 1..).map(Slot);
     let voted = recovered.votes.iter().map(|(slot, ..)| *slot);
@@ -151,14 +161,16 @@ pub fn restore(
         });
     }
     let votes = recovered.votes.into_iter().map(|(_, ballot, value)| (ballot, value)).collect();
-    let servers = topology.roster().servers_of(id).collect();
     let restored = DurableState { promised: recovered.promised, decided: recovered.decided, votes };
-    let codec = RejoinCodec { read: command::rejoined, write: command::rejoin_value };
+    let codec =
+        EntryCodec { read: command::rejoined, read_lineups: command::lineups, write: command::rejoin_value };
     let disk = Membership::new(me, recovered.incarnation, recovered.origin, codec);
-    let members = bank.members().iter().map(|(server, member)| (*server, *member));
-    let replica = Replica::new(me, servers, timeouts, now, random, restored).with_loss(recovered.loss);
-    let replica = replica.with_membership(disk, members);
-    let shard = Shard::new(me, topology, timeouts, now, replica, bank).with_limits(limits);
+    let disks = bank.disks().iter().map(|(server, disk)| (*server, *disk));
+    // M1: only the log says who the members are. The configuration may be ahead of it.
+    let lineup = bank.lineup().cloned().unwrap_or_else(|| Lineup::founding(roster.founders_of(id)));
+    let replica = Replica::new(me, vec![me], timeouts, now, random, restored).with_loss(recovered.loss);
+    let replica = replica.with_membership(disk, disks).with_lineup(now, lineup);
+    let shard = Shard::in_roster(me, topology, roster, timeouts, now, replica, bank).with_limits(limits);
     let shard = shard.with_founding_level(recovered.founding_level);
     let mut shard = shard.with_log(recovered.snapshot, replayed);
     if let Some((slot, digest)) = agreed {

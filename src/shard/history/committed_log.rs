@@ -178,7 +178,7 @@ pub(crate) fn check_snapshot<D: Disk>(
     info: SnapshotInfo,
 ) -> Result<(), StorageError> {
     let file = || format!("the snapshot of slot {}", info.slot);
-    let shard = identity.topology.roster().shard_of(identity.server);
+    let shard = identity.shard;
     let mut verifier = ImageVerifier::new(info, &identity.topology, shard);
     for piece in snapshot_pieces(disk, identity, info.slot)? {
         let io = |source| StorageError::Io { file: file(), doing: "read it", source };

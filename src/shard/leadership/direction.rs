@@ -42,7 +42,7 @@ pub(in crate::shard) fn is_lock_stuck(
     account: AccountId,
     bank: &Bank,
     direction: &Direction,
-    roster: Roster,
+    roster: &Roster,
 ) -> bool {
     let mut locks = bank.locks().iter().map(|(_, lock)| lock);
     !direction.absent.is_empty()

@@ -45,8 +45,7 @@ impl Readmissions {
         let lag = self.lags.0.entry((from, learner.incarnation)).or_default();
         lag.record(now, learner.decided, replica.decided(), settings);
         let is_excluded = replica.membership().lacks_rejoin(from, learner.incarnation);
-        let is_in_cluster =
-            settings.topology.roster().servers_of(settings.shard).any(|server| server == from);
+        let is_in_cluster = replica.lineup().is_listed(from);
         let last = self.proposed.get(&from);
         let was_proposed_recently =
             last.is_some_and(|last| now.since(last.at) < settings.timeouts.election());

@@ -10,6 +10,7 @@
 pub(super) mod direction;
 pub(crate) mod lag;
 pub(crate) mod learners;
+pub(crate) mod lineup_change;
 mod pace;
 pub(crate) mod peer_timeouts;
 pub(crate) mod rule_upgrade;
@@ -52,7 +53,7 @@ pub(super) struct LeadershipHandover {
 impl Shard {
     /// Starts to transfer leadership to a peer, if this server leads.
     pub(crate) fn begin_handover(&mut self, now: Time, to: NodeId) {
-        let is_peer = self.settings.roster.peers_of(self.settings.me).any(|peer| peer == to);
+        let is_peer = to != self.settings.me && self.replica.is_member(to);
         if self.leading.is_some() && is_peer {
             self.key_clock.request_tick_now(now, &self.bank, &self.settings.limits);
             self.handover =
@@ -95,13 +96,14 @@ impl Shard {
         self.leading.is_some() && rule_upgrade::is_established(&self.replica, &self.bank)
     }
 
-    /// Whether a server that is shutting down may stop now: it follows another leader, is alone in
-    /// its cluster and idle, or takes no part in its cluster (W4).
+    /// Whether a server that is shutting down may stop now: it follows another leader, is the only
+    /// member and idle, is no member, or takes no part in its cluster (W4).
     pub(crate) fn may_stop(&self, now: Time) -> bool {
-        let alone = self.settings.topology.roster().cluster_size() == 1;
+        let alone = self.settings.members.len() == 1;
         let follows_leader = matches!(self.replica.standing(now), Standing::Following(_));
         let is_idle = self.requests.is_empty() && !self.requests.has_open_slots();
-        self.leaving && (follows_leader || (alone && is_idle) || self.rollback.is_suspended())
+        let is_unneeded = self.rollback.is_suspended() || !self.replica.is_member(self.settings.me);
+        self.leaving && (follows_leader || (alone && is_idle) || is_unneeded)
     }
 
     /// Starts to transfer leadership if this leader is too slow, and a quicker server could take
@@ -163,7 +165,7 @@ impl Shard {
             (self.keeps_pace(now, peer), self.prefers_successor(now, peer), self.volunteers.contains(&peer))
         };
 
-        let able = Vec::from_iter(self.settings.roster.peers_of(self.settings.me).filter(is_able));
+        let able = Vec::from_iter(self.settings.peers.iter().copied().filter(is_able));
         let best = able.iter().copied().map(rank).max()?;
         self.replica.successor(now, |peer| able.contains(&peer) && rank(peer) == best)
     }

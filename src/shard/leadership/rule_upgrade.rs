@@ -60,8 +60,7 @@ impl RuleChanges {
     /// Returns the newest rules that every server allows, unless a shard cannot serve under them.
     fn wanted_rules(&self, current: Rules, settings: &CoreSettings) -> Option<Rules> {
         let assumed = self.founding_level.max(SERVING_LEVEL);
-        let peers = settings.topology.roster().peers_of(settings.me);
-        let others = peers.map(|peer| self.allowed.get(&peer).copied().unwrap_or(assumed));
+        let others = settings.peers.iter().map(|peer| self.allowed.get(peer).copied().unwrap_or(assumed));
         let allowed = others.chain(self.allowed.get(&settings.me).copied());
 
         // The kind of locks may change even if a server is unreachable or runs an older release.

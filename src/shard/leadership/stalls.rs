@@ -170,7 +170,7 @@ impl Stalls {
 
         match self.count_much_quicker(now, limited(sync * SYNCS_PER_TURN), settings) {
             QuickerServers { in_bank: 0, .. } => DiskSpeed::Usual,
-            QuickerServers { peers, .. } => DiskSpeed::Sick { is_needed: peers < settings.roster.majority() },
+            QuickerServers { peers, .. } => DiskSpeed::Sick { is_needed: peers < settings.majority() },
         }
     }
 
@@ -184,7 +184,7 @@ impl Stalls {
         let mut count = QuickerServers::default();
         for report in self.live_reports(now) {
             if !report.stall.is_zero() && report.stall * Timeouts::MUCH_SLOWER <= stall {
-                count.peers += usize::from(settings.roster.same_cluster(report.server, settings.me));
+                count.peers += usize::from(settings.members.contains(&report.server));
                 count.in_bank += 1;
             }
         }
@@ -226,7 +226,7 @@ impl Stalls {
         let configured = &settings.configured_timeouts;
         let live = self.live_servers(now, settings.shard, settings);
         let among_quickest = |count: usize| live[count.min(live.len()) - 1].0;
-        let majority = settings.roster.majority();
+        let majority = settings.majority();
         let own = self.own();
 
         // A quick server may be unable to vote, so a search that goes on waits for slower ones too.
@@ -252,7 +252,8 @@ impl Stalls {
         shard: ShardId,
         settings: &CoreSettings,
     ) -> (Duration, NodeId) {
-        let quickest = self.live_servers(now, shard, settings).into_iter().take(settings.roster.majority());
+        let quickest =
+            self.live_servers(now, shard, settings).into_iter().take(settings.roster.majority_of(shard));
         quickest.max().unwrap_or((Duration::ZERO, settings.me))
     }
 
@@ -268,7 +269,7 @@ impl Stalls {
             stalls.push((self.own(), settings.me));
         }
         for report in self.live_reports(now) {
-            if settings.roster.shard_of(report.server) == shard {
+            if settings.roster.shard_of(report.server) == shard && settings.roster.is_member(report.server) {
                 stalls.push((report.stall, report.server));
             }
         }

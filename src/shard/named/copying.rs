@@ -241,6 +241,8 @@ mod tests {
         let topology = Topology { clusters: 1, ..Topology::default() };
         let timeouts = Timeouts::default();
         let settings = CoreSettings {
+            peers: Vec::new(),
+            members: Default::default(),
             me: NodeId(4),
             shard: ShardId(2),
             topology,

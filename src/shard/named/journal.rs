@@ -9,7 +9,7 @@
 //! All state here follows from the log or is a hint, so it is ignored when the states of two cores
 //! are compared.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
@@ -109,6 +109,8 @@ pub(crate) struct JournalWork {
     pub listed: Vec<ListedEvents>,
     /// Whether the keeper has to sync everything that it has written.
     pub syncs: bool,
+    /// The server's peers and the members of its cluster, if they may have changed (M1).
+    pub servers: Option<(Vec<NodeId>, BTreeSet<NodeId>)>,
     pub messages: Vec<(NodeId, Value)>,
     pub tasks: Vec<JournalReadTask>,
     pub excerpts: Vec<ExcerptRequest>,
@@ -243,6 +245,8 @@ pub(crate) struct JournalState {
     pub bookmark: Arc<AtomicU64>,
     /// The position up to which the keeper was asked to sync.
     sync_asked: u64,
+    /// The position up to which a change of servers needs the journal synced (M4).
+    sync_wanted: u64,
     /// The last report of each peer whose journal is complete.
     reports: VecMap<NodeId, IndexReport>,
     /// The time since which this server has led without being able to serve all history.
@@ -257,6 +261,20 @@ pub(crate) struct JournalState {
 impl JournalState {
     pub(crate) fn new(tail: JournalTail) -> JournalState {
         JournalState { tail, ..JournalState::default() }
+    }
+
+    /// Tells the keeper from whom it may fetch, and whose syncs count.
+    pub(crate) fn set_servers(&mut self, peers: &[NodeId], members: &BTreeSet<NodeId>) {
+        self.work.servers = Some((peers.to_vec(), members.clone()));
+    }
+
+    /// Has the journal synced as soon as it is written up to `position`.
+    pub(crate) fn sync_up_to(&mut self, position: u64) {
+        self.sync_wanted = position;
+    }
+
+    pub(crate) fn has_synced_all(&self, position: u64, ledger: &Ledger) -> bool {
+        self.can_serve_history(ledger) && !self.progress.is_uncompared && self.progress.synced >= position
     }
 
     /// Records a peer's report about its index.
@@ -354,12 +372,11 @@ impl JournalState {
         }
         // J2: a restart does not recompute the events before its snapshot, so they must be synced
         // first.
-        if let Some(needed) = schedule.needs_events(confirmed)
-            && self.sync_asked < needed
-            && needed <= progress.written
-        {
-            self.sync_asked = needed;
-            work.syncs = true;
+        for needed in schedule.needs_events(confirmed).into_iter().chain([self.sync_wanted]) {
+            if self.sync_asked < needed && needed <= progress.written {
+                self.sync_asked = needed;
+                work.syncs = true;
+            }
         }
         work
     }
@@ -444,7 +461,7 @@ impl JournalState {
         if is_leading && position > ledger.forgotten() && (position > proposed || due <= now) {
             let file_bytes = settings.limits.journal_file_bytes;
             let overdue_bytes = ledger.head().position.saturating_sub(ledger.forgotten() + file_bytes);
-            let delay = self.forget_delay.get_or_insert(Stagger::after_all(settings.topology.roster()));
+            let delay = self.forget_delay.get_or_insert(Stagger::after_all(&settings.roster, settings.shard));
             if !delay.may_begin(now, overdue_bytes, file_bytes, INDEXING_TIME) {
                 return;
             }

@@ -58,6 +58,11 @@ impl Shard {
         self.services.journal.0.progress().synced
     }
 
+    /// Whether this server has every file of the journal, and has synced them up to `position`.
+    pub(in crate::shard) fn has_synced_whole_journal(&self, position: u64) -> bool {
+        self.services.journal.0.has_synced_all(position, self.bank.ledger())
+    }
+
     /// Serves or refuses a request that needs no leader. Returns `None` for any other request.
     pub(in crate::shard) fn serve_without_leader(
         &mut self,
@@ -187,8 +192,7 @@ impl Shard {
             return;
         };
         for report in [clock].into_iter().chain(self.services.journal.0.index_report(&self.bank)) {
-            let peers = self.settings.topology.roster().peers_of(self.settings.me);
-            out.peers.extend(peers.map(|peer| (peer, report.clone().into())));
+            out.peers.extend(self.settings.peers.iter().map(|peer| (*peer, report.clone().into())));
         }
     }
 
@@ -231,7 +235,7 @@ impl Shard {
 
 /// Queues a step of a split, unless it counts a cluster that `roster` lacks. Operators resend the
 /// step until it has taken effect.
-pub(crate) fn propose_split(step: SplitStep, roster: Roster, queue: &mut ProposalQueue) {
+pub(crate) fn propose_split(step: SplitStep, roster: &Roster, queue: &mut ProposalQueue) {
     let is_unknown = matches!(step, SplitStep::Count(clusters) if clusters > roster.clusters());
     if !is_unknown {
         let mut bytes = Vec::new();

@@ -190,8 +190,7 @@ impl WallClocks {
         let gain = time.saturating_sub(self.trusted?.estimate_at(now));
         let is_steady = Duration::from_nanos(gain) <= settings.configured_timeouts.election();
         let may_be_late = |(_, reading): &(NodeId, ClockReading)| time <= reading.latest_at(now, settings);
-        let is_plausible =
-            self.recent(now, settings).filter(may_be_late).count() >= settings.topology.roster().majority();
+        let is_plausible = self.recent(now, settings).filter(may_be_late).count() >= settings.majority();
 
         self.trusted = self.trusted.filter(|_| is_steady && is_plausible);
         self.trusted.map(|_| time)
@@ -203,16 +202,18 @@ impl WallClocks {
         let mut times: SmallVec<u64, 8> = self.times(now, settings).map(|(_, time)| time).collect();
         times.sort_unstable();
 
-        let latest = times.get(settings.topology.roster().majority() - 1).copied().unwrap_or(wall);
+        let latest = times.get(settings.majority() - 1).copied().unwrap_or(wall);
         let leap = Duration::from_nanos(latest.saturating_sub(wall));
         if leap > tolerance(settings) { leap } else { Duration::ZERO }
     }
 
-    /// Returns the readings that are still valid.
+    /// Returns the readings of the members that are still valid (M1).
     fn recent(&self, now: Time, settings: &CoreSettings) -> impl Iterator<Item = (NodeId, ClockReading)> {
         let me = settings.me;
         let all = self.readings.iter().map(|(server, last)| (*server, *last));
-        all.filter(move |(server, last)| *server == me || now <= last.expires)
+        all.filter(move |(server, last)| {
+            (*server == me || now <= last.expires) && settings.members.contains(server)
+        })
     }
 
     /// Estimates the current wall time of each server of the cluster from recent readings.
@@ -224,12 +225,12 @@ impl WallClocks {
     pub(crate) fn majority_time(&self, now: Time, settings: &CoreSettings) -> Option<u64> {
         let mut times: SmallVec<u64, 8> = self.times(now, settings).map(|(_, wall)| wall).collect();
         times.sort_unstable_by(|one, other| other.cmp(one));
-        times.get(settings.topology.roster().majority() - 1).copied()
+        times.get(settings.majority() - 1).copied()
     }
 
     /// Returns the time at which this server next sends its reading to its peers, if it sends any.
     pub(crate) fn next_report(&self, settings: &CoreSettings) -> Option<Time> {
-        let is_needed = settings.topology.roster().cluster_size() > 1;
+        let is_needed = !settings.peers.is_empty();
         (is_needed && self.readings.contains_key(&settings.me)).then_some(self.report_due)
     }
 

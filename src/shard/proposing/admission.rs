@@ -9,7 +9,7 @@ use crate::bank::command::{self, Command, NumberedTransaction, TransferRecords};
 use crate::bank::numbered::transaction::validate;
 use crate::base::config::limits::{RECORD_BYTES, VALUE_BYTES};
 use crate::base::config::rules::SERVING_LEVEL;
-use crate::base::config::{AccountMap, Limits, Roster, Topology};
+use crate::base::config::{AccountMap, Limits, Topology};
 use crate::base::types::{ShardId, Time, Value};
 use crate::coordinator::message::{ServerRefusal, ShardRequest, ShardResponse};
 use crate::paxos::Replica;
@@ -29,6 +29,7 @@ pub(crate) fn malformed<T>(what: impl Display) -> Result<T, ServerRefusal> {
 fn leader_only_action(block: &Command<'_>) -> Option<&'static str> {
     Some(match block {
         Command::Rejoin { .. } => "readmit servers",
+        Command::Lineup(_) => "change the servers of a cluster",
         Command::Level { .. } => "change the rules of a shard",
         Command::Forget(_) => "let a shard forget keys",
         Command::Clock { .. } | Command::WallTime(_) | Command::Raise(_) => "advance the time of a shard",
@@ -54,7 +55,8 @@ pub(crate) struct Admission<'a> {
     shard: ShardId,
     topology: &'a Topology,
     map: &'a AccountMap,
-    roster: Roster,
+    /// The number of clusters in the configuration.
+    clusters: u16,
     /// The lowest level at which the blocks can be applied.
     level: u32,
 }
@@ -63,7 +65,13 @@ impl<'a> Admission<'a> {
     pub(crate) fn new(settings: &'a CoreSettings, map: &'a AccountMap, level: u32) -> Admission<'a> {
         // P8: no request is proposed before the shard serves.
         let level = level.max(SERVING_LEVEL);
-        Admission { shard: settings.shard, topology: &settings.topology, map, roster: settings.roster, level }
+        Admission {
+            shard: settings.shard,
+            topology: &settings.topology,
+            map,
+            clusters: settings.roster.clusters(),
+            level,
+        }
     }
 
     /// Returns the counts of what `blocks` contain, if they are well formed and belong to this
@@ -77,7 +85,7 @@ impl<'a> Admission<'a> {
             return malformed("no blocks");
         }
         for block in command::blocks(&blocks.0).flatten() {
-            if let Some(session) = block.session().filter(|s| s.shard().0 > self.roster.clusters()) {
+            if let Some(session) = block.session().filter(|s| s.shard().0 > self.clusters) {
                 return malformed(format!("session {session} belongs to no shard of this bank"));
             }
             let (records, is_prepare) = match block {
@@ -151,7 +159,7 @@ impl<'a> Admission<'a> {
         let mut are_known = true;
         for shard in shards {
             takes_part |= shard == self.shard;
-            are_known &= self.roster.has_shard(shard);
+            are_known &= (1..=self.clusters).contains(&shard.0);
         }
         match takes_part && are_known {
             true => Ok(()),
@@ -232,6 +240,7 @@ fn urgency(blocks: &Value) -> Urgency {
         | Command::Expire { .. }
         | Command::MoreSessions
         | Command::Rejoin { .. }
+        | Command::Lineup(_)
         | Command::Level { .. }
         | Command::Users(_) => Urgency::Release,
         _ => Urgency::NewWork,

@@ -549,7 +549,7 @@ impl WaitingReads {
                     if !read.is_wait_reported {
                         read.is_wait_reported = true;
                         out.events.push(Event::ReadWaits { account });
-                        let is_stuck = |direction| is_lock_stuck(account, bank, direction, settings.roster);
+                        let is_stuck = |direction| is_lock_stuck(account, bank, direction, &settings.roster);
                         if replica.direction().is_some_and(is_stuck) {
                             read.deadline = now;
                         }

@@ -70,8 +70,7 @@ impl Shard {
         out.events.extend(recoverer_output.events.into_iter().map(Event::Recovery));
         // The recoverer reaches its own shard only through this server. Peers do not expect a
         // client on their connections.
-        let is_peer =
-            |server: &NodeId| self.settings.topology.roster().shard_of(*server) == self.settings.shard;
+        let is_peer = |server: &NodeId| self.settings.roster.shard_of(*server) == self.settings.shard;
         out.connect.extend(recoverer_output.connect.into_iter().filter(|server| !is_peer(server)));
         let mut answers = Vec::new();
         for (to, request) in recoverer_output.send {

@@ -59,11 +59,11 @@ impl Shard {
         self.after_install(confirmed);
         self.snapshots.free_later(replaced.image(self.settings.limits.piece_bytes));
         self.snapshot_schedule.skip_to_snapshot(&self.bank);
-        let members: Vec<_> = self.bank.members().iter().map(|(server, member)| (*server, *member)).collect();
+        let members: Vec<_> = self.bank.disks().iter().map(|(server, member)| (*server, *member)).collect();
         for (server, member) in members {
             self.replica.readmit(now, server, member, &mut out.paxos);
         }
-        self.replica.install(now, slot, &mut out.paxos);
+        self.replica.install(now, slot, self.bank.lineup(), &mut out.paxos);
         out.events.push(Event::SnapshotInstalled { slot });
     }
 }

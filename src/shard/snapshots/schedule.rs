@@ -216,7 +216,7 @@ mod tests {
             let limits = Limits { piece_bytes: 8, ..limits };
             let roster =
                 Topology { clusters: 1, servers_per_cluster: 3, accounts: 10, initial_balance: 1 }.roster();
-            let mut schedule = SnapshotSchedule::new(&limits, &bank, Stagger::of(roster, NodeId(server)));
+            let mut schedule = SnapshotSchedule::new(&limits, &bank, Stagger::of(&roster, NodeId(server)));
             let (decided, _) = until_a_snapshot(&mut bank, &mut schedule, |_| ());
             decided / 1000
         });

@@ -3,13 +3,14 @@
 use super::*;
 use crate::base::types::Origin;
 use crate::paxos::message::Learner;
-use crate::paxos::{Membership, RejoinCodec};
+use crate::paxos::{EntryCodec, Membership};
 
 /// If the leader readmitted a disk that is gone, the present one would lose its vote.
 #[test]
 fn a_late_message_of_an_earlier_disk_does_not_replace_a_silent_one() {
     let (mut shard, mut now) = leader_of_three();
-    let codec = RejoinCodec { read: command::rejoined, write: |_| unreachable!() };
+    let codec =
+        EntryCodec { read: command::rejoined, read_lineups: command::lineups, write: |_| unreachable!() };
     shard.replica = shard.replica.with_membership(Membership::new(S1, DISK, Origin::Founder, codec), []);
     let ballot = Ballot::new(1, S1);
     let s3 = NodeId(3);
@@ -34,7 +35,8 @@ fn a_late_message_of_an_earlier_disk_does_not_replace_a_silent_one() {
 #[test]
 fn a_late_message_of_an_earlier_disk_does_not_replace_one_that_answers() {
     let (mut shard, mut now) = leader_of_three();
-    let codec = RejoinCodec { read: command::rejoined, write: |_| unreachable!() };
+    let codec =
+        EntryCodec { read: command::rejoined, read_lineups: command::lineups, write: |_| unreachable!() };
     shard.replica = shard.replica.with_membership(Membership::new(S1, DISK, Origin::Founder, codec), []);
     let ballot = Ballot::new(1, S1);
     let earlier = Incarnation(6);

@@ -1,7 +1,7 @@
 //! Tests a leader to which witnesses report the progress that its shard had made (W4).
 
 use super::*;
-use crate::paxos::{Membership, RejoinCodec};
+use crate::paxos::{EntryCodec, Membership};
 use crate::shard::Digests;
 use crate::shard::founding::FoundingObstacle;
 use crate::shard::witness::{
@@ -37,7 +37,7 @@ pub(super) fn watched((shard, now): (Shard, Time)) -> (Shard, Time) {
     let start = WitnessStart { memory: Memory::default(), disk: OWN, process: PROCESS, reach: 1 };
     let mut shard = shard.with_witness(start);
     let topology = shard.settings.topology;
-    for from in witnesses(&topology, topology.roster(), S1, 1) {
+    for from in witnesses(&topology, &topology.roster(), S1, 1) {
         shard.witness_mut().expect("a witness").on_testimony(now, &testimony(from, 0));
     }
     turn(&mut shard, now, Input::TurnEnd);
@@ -109,7 +109,11 @@ fn digests_are_compared_between_agreed_slots() {
 fn an_empty_disk_founds_no_shard_that_a_witness_remembers() {
     let topology = Topology { clusters: 2, servers_per_cluster: 1, accounts: 4, initial_balance: 10 };
     for (decided, founds) in [(0, true), (3, false)] {
-        let codec = RejoinCodec { read: command::rejoined, write: command::rejoin_value };
+        let codec = EntryCodec {
+            read: command::rejoined,
+            read_lineups: command::lineups,
+            write: command::rejoin_value,
+        };
         let replica = Replica::new(S1, vec![S1], Timeouts::default(), Time(0), 1, DurableState::default());
         let replica = replica.with_membership(Membership::new(S1, DISK, Origin::Provisional, codec), []);
         let now = replica.next_deadline();

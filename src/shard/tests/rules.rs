@@ -141,6 +141,7 @@ fn only_the_directory_tells_the_founding_level() {
             cluster_id: 1,
             topology: THREES,
             server: S1,
+            shard: THREES.roster().shard_of(S1),
             incarnation: 1,
             origin: Origin::Founder,
         };

@@ -57,11 +57,11 @@ const MAX_MISSED_TESTIMONIES: u32 = 4;
 /// which the last one is next to the first.
 pub(crate) fn witnesses(
     topology: &Topology,
-    roster: Roster,
+    roster: &Roster,
     me: NodeId,
     reach: u16,
 ) -> impl Iterator<Item = NodeId> {
-    let home = topology.roster().shard_of(me);
+    let home = roster.shard_of(me);
     let is_near = move |shard: &ShardId| {
         let distance = shard.0.abs_diff(home.0);
         let are_founding = shard.0.max(home.0) <= topology.clusters;
@@ -102,6 +102,9 @@ struct OtherWitness {
 pub(crate) struct Witness {
     me: NodeId,
     topology: Topology,
+    roster: Roster,
+    /// See [`witnesses`].
+    reach: u16,
     /// The number of clusters that have joined the bank. The witness remembers the progress of
     /// these only, because a later cluster may still be created again (G2).
     joined_clusters: u16,
@@ -144,7 +147,7 @@ impl Witness {
     pub(crate) fn new(
         me: NodeId,
         topology: Topology,
-        roster: Roster,
+        roster: &Roster,
         timeouts: &Timeouts,
         start: WitnessStart,
     ) -> Witness {
@@ -154,6 +157,8 @@ impl Witness {
         Witness {
             me,
             topology,
+            roster: roster.clone(),
+            reach,
             joined_clusters: topology.clusters,
             heartbeat,
             interval: heartbeat * HEARTBEATS_PER_TESTIMONY,
@@ -177,8 +182,18 @@ impl Witness {
         }
     }
 
+    /// Begins to testify to new servers, and stops testifying to retired ones.
+    pub(crate) fn set_roster(&mut self, roster: &Roster) {
+        self.roster.clone_from(roster);
+        self.others.retain(|server, _| roster.has_server(*server));
+        for server in witnesses(&self.topology, roster, self.me, self.reach) {
+            self.others.entry(server).or_default();
+        }
+        self.update_is_foreign();
+    }
+
     fn home(&self) -> ShardId {
-        self.topology.roster().shard_of(self.me)
+        self.roster.shard_of(self.me)
     }
 
     /// Sets the number of clusters that have joined the bank, according to this server's shard.
@@ -187,7 +202,7 @@ impl Witness {
     }
 
     fn has_joined(&self, server: NodeId) -> bool {
-        let shard = self.topology.roster().shard_of(server);
+        let shard = self.roster.shard_of(server);
         shard.0 <= self.joined_clusters || shard == self.home()
     }
 
@@ -250,13 +265,13 @@ impl Witness {
     /// of its peers, and a majority of each other cluster. Clusters that were added after its own
     /// need not run yet.
     pub(crate) fn unheard_before_founding(&self) -> Vec<NodeId> {
-        let roster = self.topology.roster();
+        let roster = &self.roster;
         let is_silent = |server: &NodeId| self.others.get(server).is_some_and(|other| !other.answered);
 
         let mut unheard = Vec::new();
-        for shard in roster.with_clusters(self.topology.clusters.max(self.home().0)).shards() {
-            let silent: Vec<NodeId> = roster.servers_of(shard).filter(is_silent).collect();
-            if shard == self.home() || silent.len() > roster.spare() {
+        for shard in (1..=self.topology.clusters.max(self.home().0)).map(ShardId) {
+            let silent: Vec<NodeId> = roster.members_of(shard).filter(is_silent).collect();
+            if shard == self.home() || silent.len() > roster.spare_of(shard) {
                 unheard.extend(silent);
             }
         }
@@ -277,13 +292,13 @@ impl Witness {
         self.rounds_left() > 0 || self.memory.reincarnation != self.stored.reincarnation || self.is_foreign()
     }
 
-    /// Returns the peers that have recently reported the condition `wanted`.
+    /// Returns the other members that have recently reported the condition `wanted`.
     pub(crate) fn peers_in(&self, now: Time, wanted: RollbackCondition) -> impl Iterator<Item = NodeId> {
         let is_recent_match = move |(condition, at): (RollbackCondition, Time)| {
             condition == wanted
                 && now.since(at) < self.heartbeat * HEARTBEATS_PER_TESTIMONY * MAX_MISSED_TESTIMONIES
         };
-        let peers = self.topology.roster().servers_of(self.home());
+        let peers = self.roster.members_of(self.home());
         peers.filter(move |peer| {
             self.others.get(peer).and_then(|other| other.condition).is_some_and(is_recent_match)
         })
@@ -317,7 +332,7 @@ impl Witness {
             other.answered = true;
         }
         other.our_shard_milestone = testimony.your_shard;
-        let sender = self.topology.roster().shard_of(testimony.from);
+        let sender = self.roster.shard_of(testimony.from);
         if let Some(led) =
             testimony.led.filter(|led| sender.0 <= self.topology.clusters && led.founding.is_some())
         {
@@ -409,7 +424,7 @@ impl Witness {
         for (server, other) in
             self.others.iter_mut().filter(|(_, other)| tells_all || other.pending_request.is_some())
         {
-            let shard = self.topology.roster().shard_of(*server);
+            let shard = self.roster.shard_of(*server);
             let reports_progress = has_buckets || shard == home;
             let mut your_shard = self.memory.shard(shard);
             if has_buckets && map.cut_for(shard).is_some() {

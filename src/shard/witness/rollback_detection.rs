@@ -222,8 +222,9 @@ impl RollbackDetector {
     ) -> Option<DetectedRollback> {
         let witness = self.witness()?;
         let condition = self.condition(replica);
-        let spare = settings.topology.roster().spare();
+        let spare = settings.roster.spare_of(settings.shard);
         let is_lost = condition == RollbackCondition::Unfit
+            && settings.roster.is_member(settings.me)
             && !matches!(replica.standing(now), Standing::Following(_))
             && witness.peers_in(now, RollbackCondition::Unfit).count() >= spare;
         if is_lost || condition == RollbackCondition::LeadsBehind {

@@ -18,7 +18,7 @@ fn start(me: NodeId, process: u64, disk: DiskMilestone, memory: Memory) -> Witne
     Witness::new(
         me,
         PAIR,
-        PAIR.roster(),
+        &PAIR.roster(),
         &Timeouts::default(),
         WitnessStart { memory, disk, process, reach: 1 },
     )
@@ -154,7 +154,7 @@ fn a_restored_witness_knows_the_shards_that_have_decided_something() {
 fn one_stale_witness_stops_no_correct_server() {
     let topology = Topology { clusters: 4, accounts: 4, ..PAIR };
     let start = WitnessStart { memory: founded(78), disk: disk(1, 0), process: 10, reach: 2 };
-    let mut sound = Witness::new(S1, topology, topology.roster(), &Timeouts::default(), start);
+    let mut sound = Witness::new(S1, topology, &topology.roster(), &Timeouts::default(), start);
     let says = |from, founding: Option<u64>, decided| {
         let your_shard = ShardMilestone { founding: founding.map(Founding), decided: Slot(decided) };
         Testimony { from, answers: Some(10), your_shard, ..say(&mut witness_of_500(), None) }
@@ -173,10 +173,10 @@ fn one_stale_witness_stops_no_correct_server() {
 fn servers_watch_each_other_mutually() {
     let topology = Topology { clusters: 12, servers_per_cluster: 3, accounts: 12, initial_balance: 1 };
     for server in topology.roster().servers() {
-        assert_eq!(witnesses(&topology, topology.roster(), server, 0).count(), 2);
-        assert_eq!(witnesses(&topology, topology.roster(), server, 4).count(), 9 * 3 - 1);
-        for other in witnesses(&topology, topology.roster(), server, 4) {
-            assert!(witnesses(&topology, topology.roster(), other, 4).any(|watched| watched == server));
+        assert_eq!(witnesses(&topology, &topology.roster(), server, 0).count(), 2);
+        assert_eq!(witnesses(&topology, &topology.roster(), server, 4).count(), 9 * 3 - 1);
+        for other in witnesses(&topology, &topology.roster(), server, 4) {
+            assert!(witnesses(&topology, &topology.roster(), other, 4).any(|watched| watched == server));
         }
     }
 }
@@ -186,7 +186,7 @@ fn an_added_cluster_is_remembered_once_it_has_joined() {
     let founded = Topology { clusters: 1, ..PAIR };
     let start = |me, process, disk| {
         let start = WitnessStart { memory: Memory::default(), disk, process, reach: 1 };
-        Witness::new(me, founded, PAIR.roster(), &Timeouts::default(), start)
+        Witness::new(me, founded, &PAIR.roster(), &Timeouts::default(), start)
     };
     for counted in [1, 2] {
         let mut parent = start(S1, 10, disk(1, 0));
@@ -220,7 +220,7 @@ fn a_cluster_that_has_not_joined_cannot_stop_a_restored_bank() {
 fn a_child_is_suspended_while_its_founders_run_another_bank() {
     let begun = WitnessStart { memory: Memory::default(), disk: disk(2, 0), process: 20, reach: 1 };
     let mut child =
-        Witness::new(S2, Topology { clusters: 1, ..PAIR }, PAIR.roster(), &Timeouts::default(), begun);
+        Witness::new(S2, Topology { clusters: 1, ..PAIR }, &PAIR.roster(), &Timeouts::default(), begun);
     child.record_founding(7);
     for founding in [1, 2, 1] {
         let mut parent = start(S1, 10, disk(1, 500), Memory::default());
@@ -240,7 +240,7 @@ fn parent_and_child() -> (Witness, Witness, [BucketMap; 2]) {
     let [mut parent, mut child] = [S1, S2].map(|me| {
         let start =
             WitnessStart { memory: founded(me.0.into()), disk: disk(me.0.into(), 500), process: 7, reach: 1 };
-        Witness::new(me, one, PAIR.roster(), &Timeouts::default(), start)
+        Witness::new(me, one, &PAIR.roster(), &Timeouts::default(), start)
     });
     parent.set_joined_clusters(2);
     let before = one.placement().founding_map();

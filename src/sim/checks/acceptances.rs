@@ -88,7 +88,7 @@ impl Acceptances {
         let rejoins = command::rejoined(value).into_iter();
         let disks: Vec<_> = rejoins.map(|(server, known)| (server, known.incarnation)).collect();
         let servers: BTreeSet<NodeId> = disks.iter().map(|(server, _)| *server).collect();
-        let founds = slot == Slot(1) && servers.len() == self.roster.cluster_size();
+        let founds = slot == Slot(1) && servers.len() == self.roster.founding_size();
         if !disks.is_empty() {
             self.admitted.insert((shard, if founds { Slot::ZERO } else { slot }), disks);
         }
@@ -163,7 +163,7 @@ impl Acceptances {
         *known = position.max(*known);
         let led = std::mem::replace(&mut acceptor.led, replica.is_leader().then_some((promised, decided)));
         let shard = self.roster.shard_of(me);
-        let majority = self.roster.majority();
+        let majority = self.roster.founding_majority();
         for slot in fresh {
             self.check_vote(disk, shard, slot);
         }
@@ -207,7 +207,7 @@ impl Acceptances {
             "P2: {me} votes in {ballot} for another value of slot {slot} than a majority did in {:?}",
             chosen.map(|(ballot, _)| ballot)
         );
-        if same.len() >= self.roster.majority() && chosen.is_none_or(|(lower, _)| ballot < lower) {
+        if same.len() >= self.roster.founding_majority() && chosen.is_none_or(|(lower, _)| ballot < lower) {
             let chosen = (*ballot, value.clone());
             self.chosen.insert((shard, slot), chosen);
         }
@@ -255,7 +255,7 @@ impl Acceptances {
         };
         let most = ballots.map(accepted).max().unwrap_or(0);
         assert!(
-            most >= self.roster.majority(),
+            most >= self.roster.founding_majority(),
             "P2: {who} considers slot {slot} decided, which at most {most} servers have accepted in one ballot"
         );
     }

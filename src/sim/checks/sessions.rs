@@ -65,7 +65,7 @@ impl SessionHistory {
     }
 
     /// Records that a reshard has ended all sessions (B8).
-    pub(crate) fn expire_all(&mut self, roster: Roster) {
+    pub(crate) fn expire_all(&mut self, roster: &Roster) {
         for shard in roster.shards() {
             self.expired.extend(self.opened.iter().map(|session| (shard, *session)));
         }

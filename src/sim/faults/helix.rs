@@ -47,7 +47,7 @@ impl World {
             }
             repairing += usize::from(self.servers[id].is_repairing);
         }
-        self.coverage.see_if(repairing >= self.options.roster().majority(), Seen::AllLogsDamaged);
+        self.coverage.see_if(repairing >= self.options.roster().founding_majority(), Seen::AllLogsDamaged);
     }
 
     /// Damages some records whose slot modulo `strands` is `strand`. It damages the value, or

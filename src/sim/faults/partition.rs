@@ -30,12 +30,12 @@ impl World {
         let ring_position = |endpoint: &Endpoint| match endpoint {
             Endpoint::Server(id) => {
                 let shard = topology.roster().shard_of(*id);
-                Some((shard, usize::from(id.0 - 1) % topology.roster().cluster_size()))
+                Some((shard, usize::from(id.0 - 1) % topology.roster().founding_size()))
             }
             Endpoint::Client(_) => None,
         };
         let are_neighbours = |a: usize, b: usize| {
-            let size = topology.roster().cluster_size();
+            let size = topology.roster().founding_size();
             // A ring of three servers cuts nothing, so three servers form a line.
             a.abs_diff(b) == 1 || size > 3 && a.abs_diff(b) == size - 1
         };

@@ -247,9 +247,15 @@ impl World {
             let mut log = FaultyLog::for_start(&mut wal, misread_up_to);
             let journal_stored =
                 journal::contiguous_end(&server.disk).map_err(io("the journal", "read it"))?;
-            let config = ServerConfig { server: id, topology, timeouts, limits, journal_stored };
-            let mut shard =
-                drive::restore(config, local, random, &mut log, recovered)?.with_roster(roster, local);
+            let config = ServerConfig {
+                server: id,
+                topology,
+                roster: roster.clone(),
+                timeouts,
+                limits,
+                journal_stored,
+            };
+            let mut shard = drive::restore(config, local, random, &mut log, recovered)?;
             misled = log.misreads();
             shard.allow_level(allowed_level);
             // W3: the worst operator runs `bank found` after every start. Without that, a
@@ -374,7 +380,7 @@ impl World {
     /// Whether the cluster of `id` can lose one more server, which means that the lost and damaged
     /// servers remain a minority.
     pub(crate) fn can_spare(&self, id: NodeId) -> bool {
-        self.missing_voters(id) < self.options.topology.roster().spare()
+        self.missing_voters(id) < self.options.topology.roster().founding_spare()
     }
 
     /// Whether the cluster of `id` needs all its servers to finish its founding (W3). This can
@@ -382,7 +388,8 @@ impl World {
     pub(crate) fn needs_all_founders(&self, id: NodeId) -> bool {
         let roster = self.options.roster();
         let is_interrupted = roster.cluster_of(id).any(|member| self.lacks_founding(member));
-        !self.is_founded(roster.shard_of(id)) || (is_interrupted && self.missing_voters(id) > roster.spare())
+        !self.is_founded(roster.shard_of(id))
+            || (is_interrupted && self.missing_voters(id) > roster.founding_spare())
     }
 
     /// The number of servers in the cluster of `id` that cannot be relied on to vote.
@@ -414,7 +421,7 @@ impl World {
         let topology = self.options.topology;
         let founders =
             topology.roster().servers_of(shard).filter(|id| !self.options.provisional.contains(id));
-        founders.count() < topology.roster().majority()
+        founders.count() < topology.roster().founding_majority()
     }
 
     /// Gives a lost server a new disk, and starts it as a learner, which does not vote until it is
@@ -446,7 +453,14 @@ impl World {
         // No promise has been sent with the new disk yet.
         server.sent_promises = SentPromises::default();
         let incarnation = first_disk(id).0 | u128::from(server.disk_replacements) << 16;
-        let identity = DirectoryIdentity { cluster_id: 1, topology, server: id, incarnation, origin };
+        let identity = DirectoryIdentity {
+            cluster_id: 1,
+            topology,
+            server: id,
+            shard: topology.roster().shard_of(id),
+            incarnation,
+            origin,
+        };
         Wal::format(server.disk.clone(), identity, segment_bytes).expect("an empty disk");
         self.checker.acceptances.forget(id, Slot::ZERO);
         self.note(|| format!("{id} gets a new disk"));
@@ -497,7 +511,7 @@ impl World {
             self.servers[m].misreading.has_occurred() || self.servers[m].is_unreliable() || *m == id
         };
         let leads = self.servers[&id].leads();
-        if members.filter(wrong).count() >= topology.roster().majority()
+        if members.filter(wrong).count() >= topology.roster().founding_majority()
             || self.servers[&id].is_unreliable()
             || leads
         {

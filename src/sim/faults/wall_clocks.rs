@@ -37,7 +37,7 @@ impl WallFaults {
         WallFaults { spread_us: offset.as_micros() as u64, ..WallFaults::default() }
     }
 
-    pub(crate) fn draw(rng: &mut SplitMix64, roster: Roster) -> WallFaults {
+    pub(crate) fn draw(rng: &mut SplitMix64, roster: &Roster) -> WallFaults {
         let servers: Vec<NodeId> = roster.servers().collect();
         let stray = servers[rng.below(servers.len() as u64) as usize];
         let other = servers[rng.below(servers.len() as u64) as usize];

@@ -78,7 +78,7 @@ impl Plan {
         // cut.
         self.options.rollout = self.options.rollout.clone().with_witnesses();
         self.holders = self.holders.max(roster.clusters().into());
-        self.wall_faults = WallFaults::draw(rng, roster);
+        self.wall_faults = WallFaults::draw(rng, &roster);
         // A split needs each cluster to be available at some time, so faults are repaired more
         // often.
         if !rng.one_in(4) {
@@ -170,7 +170,7 @@ impl Simulation {
     /// keeps the previous status.
     fn poll_status(&mut self, shard: ShardId) {
         let roster = self.world.options.roster();
-        let id = roster.servers_of(shard).nth(self.below(roster.cluster_size() as u64 + 1) as usize);
+        let id = roster.servers_of(shard).nth(self.below(roster.founding_size() as u64 + 1) as usize);
         if let Some(server) = id.map(|id| &self.world.servers[&id])
             && let Some(running) = &server.running
             && !server.misreading.is_present()

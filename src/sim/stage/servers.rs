@@ -245,14 +245,14 @@ impl Watcher<'_> {
     }
 
     fn tell_vote(&mut self, slot: Slot, ballot: Ballot, replaced: Option<String>) {
-        let roster = self.stage.roster;
+        let roster = &self.stage.roster;
         let view = self.stage.slots.entry((roster.shard_of(self.id), slot)).or_default();
         let voters = view.voters.entry(ballot).or_default();
         voters.insert(self.id);
 
         let mut text = format!("{} accepts slot {slot}", self.id);
         text.extend(replaced.map(|old| format!(", and drops {old}")));
-        if voters.len() >= roster.majority() && !view.is_chosen {
+        if voters.len() >= roster.founding_majority() && !view.is_chosen {
             view.is_chosen = true;
             text += ", so a majority has chosen it";
         }

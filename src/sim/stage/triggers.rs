@@ -19,7 +19,7 @@ pub(crate) enum Place {
 }
 
 impl Place {
-    pub(crate) fn contains(self, roster: Roster, endpoint: Endpoint) -> bool {
+    pub(crate) fn contains(self, roster: &Roster, endpoint: Endpoint) -> bool {
         match (self, endpoint) {
             (Place::All, _) | (Place::AnyCoordinator, Endpoint::Client(_)) => true,
             (Place::Server(own), Endpoint::Server(server)) => own == server,
@@ -29,7 +29,7 @@ impl Place {
         }
     }
 
-    pub(crate) fn servers(self, roster: Roster) -> impl Iterator<Item = NodeId> {
+    pub(crate) fn servers(self, roster: &Roster) -> impl Iterator<Item = NodeId> {
         roster.servers().filter(move |server| self.contains(roster, Endpoint::Server(*server)))
     }
 
@@ -47,7 +47,7 @@ pub(crate) struct Pattern {
 }
 
 impl Pattern {
-    fn matches(&self, roster: Roster, label: &Label) -> bool {
+    fn matches(&self, roster: &Roster, label: &Label) -> bool {
         label.names.contains(&self.name)
             && self.from.contains(roster, label.from)
             && self.to.contains(roster, label.to)
@@ -94,9 +94,9 @@ impl Stage {
 
     /// Whether a trigger takes this message.
     pub(super) fn loses(&mut self, label: &Label) -> bool {
-        let roster = self.roster;
+        let roster = self.roster.clone();
         let fired = self.fire(|trigger| match trigger {
-            Trigger::Lose(pattern) => pattern.matches(roster, label).then_some(()),
+            Trigger::Lose(pattern) => pattern.matches(&roster, label).then_some(()),
             _ => None,
         });
         fired.is_some()
@@ -104,9 +104,9 @@ impl Stage {
 
     /// Returns the crash of the sender of this message, if a trigger causes one.
     pub(super) fn crash_at_message(&mut self, label: &Label) -> Option<Crash> {
-        let roster = self.roster;
+        let roster = self.roster.clone();
         self.fire(|trigger| match trigger {
-            Trigger::CrashAtMessage(moment, pattern) if pattern.matches(roster, label) => {
+            Trigger::CrashAtMessage(moment, pattern) if pattern.matches(&roster, label) => {
                 let Label { from, to, .. } = label;
                 let text = format!("{from} crashes {moment} sending {} to {to}", pattern.name.word());
                 Some(Crash { moment, text })
@@ -117,10 +117,10 @@ impl Stage {
 
     /// Returns the crash of `server` at this moment of a sync, if a trigger causes one.
     pub(super) fn crash_at_sync(&mut self, server: NodeId, moment: Moment) -> Option<Crash> {
-        let roster = self.roster;
+        let roster = self.roster.clone();
         self.fire(|trigger| match trigger {
             Trigger::CrashAtSync(own, place)
-                if own == moment && place.contains(roster, Endpoint::Server(server)) =>
+                if own == moment && place.contains(&roster, Endpoint::Server(server)) =>
             {
                 Some(Crash { moment, text: format!("{server} crashes {moment} syncing its log") })
             }

@@ -93,7 +93,7 @@ impl World {
         let copies =
             roster.cluster_of(id).filter(|peer| self.servers[peer].journal_written >= synced).count();
         assert!(
-            copies >= roster.majority(),
+            copies >= roster.founding_majority(),
             "J2: {id} relies on {copies} copies of the events up to {synced}"
         );
     }

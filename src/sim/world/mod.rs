@@ -161,7 +161,7 @@ impl World {
             mailboxes: VecMap::new(),
             departed: Vec::new(),
             opened: Vec::new(),
-            checker: Checker::new(topology, roster, &limits),
+            checker: Checker::new(topology, roster.clone(), &limits),
             coverage: Coverage::default(),
             hash: TraceHash::default(),
             log: Vec::new(),
@@ -190,7 +190,14 @@ impl World {
             let incarnation = first_disk(id).0;
             let is_provisional = world.options.provisional.contains(&id);
             let origin = if is_provisional { Origin::Provisional } else { Origin::Founder };
-            let identity = DirectoryIdentity { cluster_id: 1, topology, server: id, incarnation, origin };
+            let identity = DirectoryIdentity {
+                cluster_id: 1,
+                topology,
+                server: id,
+                shard: topology.roster().shard_of(id),
+                incarnation,
+                origin,
+            };
             let mut wal = Wal::format(server.disk.clone(), identity, segment_bytes)
                 .expect("W3: a new disk takes a log");
             if !old_logs.write(id, &mut wal, &server.disk) {

@@ -66,6 +66,7 @@ fn block(command: Command<'_>) -> String {
         Command::Fence { range, .. } if range.count == 1 => format!("fence {}", first(range)),
         Command::Fence { range, .. } => format!("fence {} to {}", first(range), range.seqs().end - 1),
         Command::Close { session, .. } => format!("close {session}"),
+        Command::Lineup(block) => format!("lineup {}", block.lineup()),
         Command::Rejoin { server, incarnation, ballot } => {
             format!("rejoin {server} disk {:x} ballot {ballot}", incarnation.0)
         }
@@ -150,6 +151,7 @@ pub(crate) fn message(message: &Message) -> String {
 pub(crate) fn peer_message(peer_message: &PeerMessage) -> String {
     match peer_message {
         PeerMessage::Paxos(m) => message(m),
+        PeerMessage::WholeCopy(m) => format!("WholeCopy for lineup {}", m.version),
         PeerMessage::Digests(m) => {
             let reports: Vec<String> = m.reports.iter().map(|(id, d)| format!(" {id} {d:016x}")).collect();
             format!("Digests slot {}{}", m.slot, reports.concat())

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use crate::bank::Money;
 use crate::bank::command::SplitStep;
+use crate::base::config::Amendment;
 use crate::base::types::{AccountId, NodeId, Slot, TxnId};
 use crate::journal::{AuditAnswer, AuditRequest, RecentEvents};
 use crate::shard::Shard;
@@ -78,6 +79,12 @@ pub enum AdminCommand {
     /// Allows the server to found its shard, until its process ends (W3). Servers of 0.9.0 cannot
     /// decode it.
     Found,
+    /// A leader proposes this step after the lineup with `version`. The status shows whether it
+    /// has taken effect.
+    Amend {
+        version: u64,
+        amendment: Amendment,
+    },
 }
 
 impl AdminCommand {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
+use crate::base::config::Lineups;
 use crate::base::types::NodeId;
 use crate::net::context::Endpoints;
 use crate::transport::admin::findings::{Finding, FindingKind};
@@ -13,8 +14,9 @@ use crate::transport::admin::findings::{Finding, FindingKind};
 /// The result of the last check of the configuration file.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ConfigState {
-    /// The addresses in effect. The server's own addresses are those with which it started.
+    /// The addresses in the file. The server's own addresses are those with which it started.
     pub(crate) addresses: BTreeMap<NodeId, Endpoints>,
+    pub(crate) lineups: Lineups,
     pub(crate) preferred_leaders: Vec<NodeId>,
     /// It changes without a restart, because moving one server to another host changes its default
     /// for all servers (L12).

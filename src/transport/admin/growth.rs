@@ -69,7 +69,7 @@ pub(crate) fn joined_clusters<'a>(statuses: impl IntoIterator<Item = &'a Status>
 /// Returns an error message if a cluster that has joined is missing from `roster`, the clusters in
 /// a configuration file.
 pub(crate) fn outdated_file<'a>(
-    roster: Roster,
+    roster: &Roster,
     statuses: impl IntoIterator<Item = &'a Status>,
 ) -> Option<String> {
     let joined = joined_clusters(statuses);

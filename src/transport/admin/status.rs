@@ -6,6 +6,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use serde::{Deserialize, Serialize};
 
 use crate::base::codec::VERSION;
+use crate::base::config::Lineups;
 use crate::base::types::{Ballot, NodeId, Slot, named_enum};
 use crate::calls::failure::ErrorCounts;
 use crate::shard::Shard;
@@ -111,6 +112,29 @@ pub struct Status {
     /// The newest wire version of the server, if the status came over the wire.
     #[serde(skip)]
     pub wire_version: Option<u32>,
+    #[serde(skip)]
+    pub lineup: LineupStatus,
+}
+
+/// What a server knows of changes of servers, and how far it is with its part in one.
+#[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct LineupStatus {
+    /// The latest decided lineups that the server has heard of, in any cluster.
+    pub known: Lineups,
+    /// Whether it has the state and the whole journal (M4).
+    pub has_whole_copy: bool,
+    /// The received and the total bytes of the snapshot that is arriving, if any.
+    pub snapshot: Option<(u64, u64)>,
+}
+
+impl LineupStatus {
+    pub(crate) fn of(shard: &Shard) -> LineupStatus {
+        let known = shard.roster().lineups().clone();
+        if known.is_empty() {
+            return LineupStatus::default();
+        }
+        LineupStatus { known, has_whole_copy: shard.has_whole_copy(), snapshot: shard.snapshot_progress() }
+    }
 }
 
 /// How quick a server, its cluster and its links are (P6).
@@ -249,6 +273,7 @@ impl Status {
             awaited,
             stopped,
             findings: self.findings.clone(),
+            lineup: self.lineup.clone(),
             growth: self.growth.clone(),
             pace: self.pace.clone(),
             ..*self

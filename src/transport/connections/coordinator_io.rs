@@ -21,6 +21,10 @@ impl CoordinatorIo {
         if let (ConnectionRole::Dialled(_), Received::Reject(why)) = (item.role, &item.received) {
             return Some(why.clone());
         }
+        if let Received::Lineups(lineups) = &item.received {
+            self.conns.context.learn(lineups);
+            self.coordinator.step(now, Input::Lineups(lineups.clone()), out);
+        }
         if let Some(input) = input_of(item) {
             self.coordinator.step(now, input, out);
         }

@@ -1,6 +1,5 @@
 //! The outgoing connections: this end *dials* them, and dials again when they fail.
 
-use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::time::Duration;
 
@@ -8,11 +7,12 @@ use crate::base::codec::{Opener, kind};
 use crate::base::config::limits;
 use crate::base::types::{NodeId, Time};
 use crate::net::BufferLimits;
+use crate::net::context::Context;
 use crate::net::redial::Redial;
 use crate::transport::connections::reach::Reachability;
 use crate::transport::connections::read::{PING_TAG, SERVER_TAG, UNREACHABLE_TAG};
 use crate::transport::connections::{
-    Audience, Conn, ConnectionRole, Conns, Endpoints, GREETING, LeaderNote, PeerPing, ReceivedItem,
+    Audience, Conn, ConnectionRole, Conns, LeaderNote, PeerPing, ReceivedItem,
 };
 
 /// A peer is dialled again if it stays silent for `SILENT_ELECTIONS` election timeouts while at
@@ -62,9 +62,10 @@ impl Conns {
         self.context.address(server, &opener)?;
         dial.reach.record_attempt(now);
         let limits = match opener {
-            Opener::Peer { .. } => {
-                BufferLimits { frame_bytes: GREETING.frame_bytes, send_bytes: limits::PEER_BUFFER_BYTES }
-            }
+            Opener::Peer { .. } => BufferLimits {
+                frame_bytes: limits::CLIENT_FRAME_BYTES,
+                send_bytes: limits::PEER_BUFFER_BYTES,
+            },
             _ => BufferLimits {
                 frame_bytes: limits::CLIENT_FRAME_BYTES,
                 send_bytes: limits::CLIENT_BUFFER_BYTES,
@@ -193,11 +194,18 @@ impl Conns {
 
     /// Uses `addresses` for later connections. A connection that works stays open, so a server
     /// remains in its cluster until it has really moved, and also if its new address is a mistake.
-    pub(crate) fn update_addresses(
-        &mut self,
-        addresses: &BTreeMap<NodeId, Endpoints>,
-        received: &mut Vec<ReceivedItem>,
-    ) {
+    pub(crate) fn update_servers(&mut self, context: &Context, received: &mut Vec<ReceivedItem>) {
+        self.context.lineups = context.lineups.clone();
+        let addresses = &context.addresses;
+        for server in
+            Vec::from_iter(self.dials.keys().copied().filter(|server| !addresses.contains_key(server)))
+        {
+            if let Some(token) = self.dialled(server) {
+                self.close(token, "the other end has left the bank", received);
+            }
+            self.dials.remove(&server);
+        }
+
         let before = std::mem::replace(&mut self.context.addresses, addresses.clone());
         for (server, _) in addresses.iter().filter(|(server, new)| before.get(server) != Some(new)) {
             let is_stuck = |conn: &Conn| !conn.established || conn.connection.unacknowledged_for().is_some();

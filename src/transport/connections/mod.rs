@@ -278,6 +278,28 @@ impl Conns {
         self.send(token, kind::CAPABILITIES, &capabilities);
     }
 
+    /// Tells the server or program that has dialled the connection which clusters have changed.
+    pub(crate) fn send_lineups(&mut self, token: usize) {
+        let is_listener = |conn: &Conn| {
+            conn.version >= VERSION
+                && matches!(
+                    conn.role,
+                    ConnectionRole::Peer(_) | ConnectionRole::Client | ConnectionRole::Caller
+                )
+        };
+        if !self.context.lineups.is_empty() && self.conns.get(&token).is_some_and(is_listener) {
+            let frame = (self.capabilities, codec::LINEUPS_TAG, self.context.lineups.clone());
+            self.send(token, kind::CAPABILITIES, &frame);
+        }
+    }
+
+    /// Calls [`Conns::send_lineups`] for every connection.
+    pub(crate) fn announce_lineups(&mut self) {
+        for token in Vec::from_iter(self.conns.keys().copied()) {
+            self.send_lineups(token);
+        }
+    }
+
     /// The audience of the listener that accepted a connection.
     pub(crate) fn audience(&self, token: usize) -> Option<Audience> {
         self.conns.get(&token).map(|c| c.audience)
@@ -372,9 +394,10 @@ impl Conns {
             conn.allow_pauses();
         }
         conn.connection.set_limits(match role {
-            ConnectionRole::Peer(_) => {
-                BufferLimits { frame_bytes: limits::PEER_FRAME_BYTES, send_bytes: GREETING.send_bytes }
-            }
+            ConnectionRole::Peer(_) => BufferLimits {
+                frame_bytes: limits::PEER_FRAME_BYTES,
+                send_bytes: limits::CLIENT_BUFFER_BYTES,
+            },
             _ => BufferLimits {
                 frame_bytes: limits::CLIENT_FRAME_BYTES,
                 send_bytes: limits::CLIENT_BUFFER_BYTES,

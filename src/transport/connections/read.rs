@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::base::codec::{self, Capabilities, DecodeError, Hello, OLDEST_VERSION, kind};
-use crate::base::config::limits;
+use crate::base::config::{Lineups, limits};
 use crate::base::types::NodeId;
 use crate::coordinator::message::{ShardRequest, ShardResponse};
 use crate::net::call::Call;
@@ -310,7 +310,8 @@ fn decode_frame(role: ConnectionRole, Frame { kind, payload }: Frame<'_>) -> Res
         }
         (ConnectionRole::Admin, kind::ADMIN) => Received::Admin(codec::decode(payload)?),
         (ConnectionRole::Dialled(_), kind::CAPABILITIES) => {
-            Received::Capabilities(codec::decode_prefix(payload)?.0)
+            let (capabilities, lineups) = codec::decode_capabilities(payload)?;
+            lineups.map_or(Received::Capabilities(capabilities), Received::Lineups)
         }
         (ConnectionRole::Dialled(_), kind::RESPONSE) => Received::Response(codec::decode(payload)?),
         (ConnectionRole::Dialled(_), kind::REJECT) => Received::Reject(codec::decode_rejection(payload)?),
@@ -402,6 +403,8 @@ pub(crate) enum Received {
     Unreachable(Vec<NodeId>),
     LeaderNote(LeaderNote),
     PeerPing(PeerPing),
+    /// The lineups that a dialled server knows.
+    Lineups(Lineups),
     /// A witness's report (W4).
     Testimony(Box<Testimony>, WitnessClock),
     /// A program reports the transactions that its own coordinator could not commit.

@@ -8,6 +8,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 use crate::bank::Money;
 use crate::bank::command::SplitStep;
 use crate::base::codec::{Retired, VERSION, encode_as};
+use crate::base::config::Amendment;
 use crate::base::types::{AccountId, NodeId, Slot, TxnId};
 use crate::journal::{AuditAnswer, AuditRequest, RecentEvents};
 use crate::shard::history::committed_log::{Listing, PhaseEntry, SlotState};
@@ -17,7 +18,7 @@ use crate::transport::admin::command::{AdminCommand, AdminReport, CommittedLogRe
 use crate::transport::admin::findings::Finding;
 use crate::transport::admin::growth::{GrowthStatus, SplitReport};
 use crate::transport::admin::held_locks::HeldLocks;
-use crate::transport::admin::status::{LedgerStatus, Pace, Status};
+use crate::transport::admin::status::{LedgerStatus, LineupStatus, Pace, Status};
 use crate::wal::{Ballots, StoredRecord};
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -43,6 +44,7 @@ pub(super) enum FrozenCommand {
     Wal,
     ReleaseLevel,
     Found,
+    Amend { version: u64, amendment: Amendment },
 }
 
 encode_as!(AdminCommand => FrozenCommand);
@@ -71,6 +73,9 @@ impl From<&AdminCommand> for FrozenCommand {
             AdminCommand::Wal => FrozenCommand::Wal,
             AdminCommand::ReleaseLevel => FrozenCommand::ReleaseLevel,
             AdminCommand::Found => FrozenCommand::Found,
+            AdminCommand::Amend { version, amendment } => {
+                FrozenCommand::Amend { version: *version, amendment: amendment.clone() }
+            }
         }
     }
 }
@@ -99,6 +104,7 @@ impl From<FrozenCommand> for AdminCommand {
             FrozenCommand::Wal => AdminCommand::Wal,
             FrozenCommand::ReleaseLevel => AdminCommand::ReleaseLevel,
             FrozenCommand::Found => AdminCommand::Found,
+            FrozenCommand::Amend { version, amendment } => AdminCommand::Amend { version, amendment },
         }
     }
 }
@@ -145,6 +151,17 @@ pub(super) enum FrozenReport {
         Option<Box<GrowthStatus>>,
         Pace,
         u64,
+    ),
+    /// Like `StatusWithBackup`, from a bank whose servers have changed.
+    StatusWithLineups(
+        Box<Status>,
+        Vec<Finding>,
+        Option<LedgerStatus>,
+        u32,
+        Option<Box<GrowthStatus>>,
+        Option<Pace>,
+        u64,
+        Box<LineupStatus>,
     ),
 }
 
@@ -194,6 +211,10 @@ fn frozen_status(mut status: Box<Status>) -> FrozenReport {
     let followed = status.followed_backup;
 
     match status.pace.take() {
+        pace if !status.lineup.known.is_empty() => {
+            let lineup = Box::new(status.lineup.clone());
+            FrozenReport::StatusWithLineups(status, findings, ledger, version, growth, pace, followed, lineup)
+        }
         Some(pace) if followed > 0 => {
             FrozenReport::StatusWithBackup(status, findings, ledger, version, growth, pace, followed)
         }
@@ -223,6 +244,21 @@ impl From<FrozenReport> for AdminReport {
             FrozenReport::StatusWithBackup(mut status, findings, ledger, version, growth, pace, followed) => {
                 status.followed_backup = followed;
                 FrozenReport::StatusWithPace(status, findings, ledger, version, growth, pace).into()
+            }
+            FrozenReport::StatusWithLineups(
+                mut status,
+                findings,
+                ledger,
+                version,
+                growth,
+                pace,
+                followed,
+                lineup,
+            ) => {
+                status.pace = pace;
+                status.followed_backup = followed;
+                status.lineup = *lineup;
+                FrozenReport::StatusWithVersion(status, findings, ledger, version, growth).into()
             }
             FrozenReport::FullLogWithBallots(log, ballots) => {
                 let FullLog { listing, keys, phases, events } = *log;

@@ -12,7 +12,7 @@ use crate::paxos::message::{
     Accept, Accepted, Entries, Fetch, Heartbeat, HeartbeatReply, Learner, Outdated, PreVote, PreVoteReply,
     Prepare, Promise, Refuse,
 };
-use crate::shard::{Digests, NamedMessage, PeerMessage};
+use crate::shard::{Digests, NamedMessage, PeerMessage, WholeCopy};
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum FrozenPeer<'a> {
@@ -50,6 +50,7 @@ pub(super) enum FrozenPeer<'a> {
     Journal(Value),
     /// Like `Indexed`, but the sender has cold files that it cannot read at present.
     IndexedWithoutColdFiles(u64),
+    WholeCopy(WholeCopy),
 }
 
 encode_as!(PeerMessage => FrozenPeer);
@@ -59,6 +60,7 @@ impl<'a> From<&'a PeerMessage> for FrozenPeer<'a> {
         match message {
             PeerMessage::Paxos(message) => message.into(),
             PeerMessage::Digests(digests) => FrozenPeer::Digests(Cow::Borrowed(digests)),
+            PeerMessage::WholeCopy(report) => FrozenPeer::WholeCopy(*report),
             PeerMessage::Named(message) => match *message {
                 NamedMessage::WallTime(wall) => FrozenPeer::WallTime(wall),
                 NamedMessage::Indexed { position, has_cold_files: true } => FrozenPeer::Indexed(position),
@@ -118,6 +120,7 @@ impl From<FrozenPeer<'_>> for PeerMessage {
             FrozenPeer::Piece { slot, n, bytes } => Message::Piece { slot, n, bytes }.into(),
             FrozenPeer::Resign { ballot } => Message::Resign { ballot }.into(),
             FrozenPeer::Digests(digests) => PeerMessage::Digests(digests.into_owned()),
+            FrozenPeer::WholeCopy(report) => PeerMessage::WholeCopy(report),
             FrozenPeer::WallTime(wall) => NamedMessage::WallTime(wall).into(),
             FrozenPeer::Indexed(position) => NamedMessage::Indexed { position, has_cold_files: true }.into(),
             FrozenPeer::IndexedWithoutColdFiles(position) => {

@@ -131,6 +131,7 @@ pub fn kind(block: &Command<'_>) -> &'static str {
         Command::Raise(_) => "raise",
         Command::Forget(_) => "forget",
         Command::Users(_) => "users",
+        Command::Lineup(_) => "lineup",
     }
 }
 

@@ -31,6 +31,7 @@ fn identity() -> DirectoryIdentity {
         cluster_id: 7,
         topology: Topology::default(),
         server: NodeId(2),
+        shard: Topology::default().roster().shard_of(NodeId(2)),
         incarnation: 99,
         origin: Origin::Founder,
     }

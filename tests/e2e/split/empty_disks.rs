@@ -101,6 +101,7 @@ fn an_empty_child_is_a_fault_and_does_not_displace_the_real_one() {
         cluster_id: context.cluster_id,
         topology: context.topology,
         server: NodeId(2),
+        shard: context.topology.roster().shard_of(NodeId(2)),
         incarnation: 1,
         origin: Origin::Founder,
     };

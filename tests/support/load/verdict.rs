@@ -242,7 +242,7 @@ impl<'a> Ledger<'a> {
 }
 
 fn check_replicas(topology: &Topology, replicas: &[Replica]) -> Vec<String> {
-    let clusters = replicas.chunks(topology.roster().cluster_size()).map(check_agreement);
+    let clusters = replicas.chunks(topology.roster().founding_size()).map(check_agreement);
     replicas.iter().map(check_level).chain(clusters).filter_map(Result::err).collect()
 }
 

@@ -110,7 +110,7 @@ pub(crate) fn has_named_account(spec: &Spec, argument: &str) -> bool {
 }
 
 /// Parses a list of servers. Each item is a server, a cluster, a shard, or `all`.
-pub(crate) fn servers(spec: &Spec, argument: &str, roster: Roster) -> Result<Vec<NodeId>, PromptError> {
+pub(crate) fn servers(spec: &Spec, argument: &str, roster: &Roster) -> Result<Vec<NodeId>, PromptError> {
     let number = |server: NodeId| u64::from(server.0);
     let one = |text: &str| {
         if matches!(text, "all" | "*") {

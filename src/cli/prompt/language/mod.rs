@@ -128,7 +128,7 @@ pub enum PromptError {
 
 /// The parser of the prompt, with the facts about the bank and the sets that determine which
 /// commands are valid.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub struct Language {
     pub topology: Topology,
     /// All servers, including those of added clusters, which `topology` lacks.
@@ -201,16 +201,19 @@ impl Language {
                     (ServerChange::Restart, (servers, true)) => (ServerChange::Rejoin, servers),
                     _ => (*change, argument.into()),
                 };
-                Ok(PromptCommand::Change(change, arguments::servers(spec, &servers, self.roster)?))
+                Ok(PromptCommand::Change(change, arguments::servers(spec, &servers, &self.roster)?))
             }
             Takes::Log => {
                 let (servers, shows_all) = arguments::option(argument, ALL);
                 let shows_all = shows_all || starts_with(line, DATASTORE);
-                let servers =
-                    arguments::servers(spec, if is_empty(&servers) { "all" } else { &servers }, self.roster)?;
+                let servers = arguments::servers(
+                    spec,
+                    if is_empty(&servers) { "all" } else { &servers },
+                    &self.roster,
+                )?;
                 Ok(PromptCommand::Log(servers, if shows_all { RowLimit::All } else { RowLimit::Abridged }))
             }
-            Takes::Wal => arguments::servers(spec, argument, self.roster).map(PromptCommand::Wal),
+            Takes::Wal => arguments::servers(spec, argument, &self.roster).map(PromptCommand::Wal),
             Takes::Slot => match argument.trim_matches(is_separator).parse() {
                 Ok(slot @ 1..) => Ok(PromptCommand::Slot(Slot(slot))),
                 _ => Err(unexpected("N is the number of a slot, from 1, as `log` lists them", argument)),
@@ -233,7 +236,7 @@ impl Language {
                 Ok(PromptCommand::Views { wants_whole_run })
             }
             Takes::Groups => {
-                let partition = Partition::parse(argument, self.roster)?.checked(self.roster)?;
+                let partition = Partition::parse(argument, &self.roster)?.checked(&self.roster)?;
                 Ok(PromptCommand::Row(SetCommand::Partition(partition)))
             }
             Takes::Reshard => arguments::reshard(argument),

@@ -78,19 +78,29 @@ pub(super) struct UserKeeper {
     propose_at: Time,
 }
 
+/// Returns the servers with which this one compares its users.
+fn neighbours(shard: &Shard) -> BTreeSet<NodeId> {
+    let mut neighbours =
+        BTreeSet::from_iter(witnesses(shard.topology(), shard.roster(), shard.id(), WITNESS_REACH));
+    if shard.shard().0 > shard.bank().ledger().joined_clusters() {
+        neighbours.extend(shard.roster().servers_of(ShardId(1)));
+    }
+    neighbours
+}
+
 impl UserKeeper {
+    pub(super) fn follow_roster(&mut self, shard: &Shard) {
+        self.neighbours = neighbours(shard);
+    }
+
     /// Creates the keeper. Returns `None` in a bank without security.
     pub(super) fn start(now: Time, as_peer: Opener, shard: &Shard, conns: &mut Conns) -> Option<UserKeeper> {
         let security = conns.context.security()?.clone();
         let me = shard.id();
-        let roster = conns.context.roster();
-        let mut neighbours: BTreeSet<NodeId> =
-            witnesses(shard.topology(), roster, me, WITNESS_REACH).collect();
+        let roster = shard.roster();
+        let neighbours = neighbours(shard);
         let counted = shard.bank().ledger().joined_clusters();
         let is_unjoined = shard.shard().0 > counted;
-        if is_unjoined {
-            neighbours.extend(roster.servers_of(ShardId(1)));
-        }
         // U2: wait only for clusters that have joined the bank. The leader of any other cluster may
         // never have received the bank's users.
         let shards = neighbours.iter().chain([&me]).map(|server| roster.shard_of(*server));
@@ -279,7 +289,7 @@ impl UserKeeper {
             }
         }
         for (server, with_records) in std::mem::take(&mut self.due_notes) {
-            let is_peer = shard.topology().roster().same_cluster(server, self.me);
+            let is_peer = shard.roster().same_cluster(server, self.me);
             let token = conns.dial(now, server, if is_peer { self.as_peer } else { Opener::Client });
             let Some(token) = token.filter(|token| conns.is_encrypted(*token)) else { continue };
             let records = with_records.then(|| self.known.records().clone());
@@ -312,7 +322,7 @@ impl UserKeeper {
             && leads
             && has_senders_records
         {
-            gate.record_leader(now, shard.topology().roster().shard_of(from));
+            gate.record_leader(now, shard.roster().shard_of(from));
         }
         // Only a leader replies to `asks`. Otherwise two servers that both ask would answer each
         // other endlessly.

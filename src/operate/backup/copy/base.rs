@@ -58,7 +58,7 @@ impl Base {
             applied: bank.applied(),
             sessions: bank.sessions().clone(),
             digest: bank.digest(),
-            members: bank.members().clone(),
+            members: bank.disks().clone(),
             counted_clusters: bank.ledger().joined_clusters(),
             founders: bank.ledger().map().founders(),
             lineage: StateLineage::of(bank.applied(), bank.digest()),

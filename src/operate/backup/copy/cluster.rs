@@ -204,7 +204,7 @@ impl<'a, D: Disk> ClusterDisks<'a, D> {
     }
 
     fn quorum(&self) -> usize {
-        if self.trusts_any { 1 } else { self.topology.roster().majority() }
+        if self.trusts_any { 1 } else { self.topology.roster().founding_majority() }
     }
 
     /// The last slot that any disk knows to be decided.
@@ -223,7 +223,7 @@ impl<'a, D: Disk> ClusterDisks<'a, D> {
     fn voting_promises(&self, members: &VecMap<NodeId, Rejoined>, decided: Slot) -> VecMap<NodeId, Promise> {
         let voters = self.disks.iter().filter(|disk| self.trusts_any || disk.may_vote(members));
         let mut promises: VecMap<_, _> = voters.map(|disk| (disk.server, disk.promise.clone())).collect();
-        let (votes, _) = choose(&promises, decided, self.topology.roster().majority());
+        let (votes, _) = choose(&promises, decided, self.topology.roster().founding_majority());
         for (server, known) in votes.values().flat_map(|(_, value)| command::rejoined(value)) {
             promises.retain(|of, promise| {
                 self.trusts_any || *of != server || promise.incarnation == known.incarnation
@@ -447,7 +447,7 @@ pub(super) fn require_majority(
     found: usize,
     faults: &[String],
 ) -> Result<(), CommandError> {
-    if found >= topology.roster().majority() {
+    if found >= topology.roster().founding_majority() {
         return Ok(());
     }
     let all = topology.servers_per_cluster;

@@ -53,7 +53,7 @@ impl BankFollower {
 
             let history = manifest.details.as_ref().and_then(|details| details.histories.get(shard.index()));
             let restoration = history.filter(|_| roster.has_shard(shard)).map(|history| history.restoration);
-            shards.insert(shard, ShardFollower::new(backup, roster, shard, progress, restoration)?);
+            shards.insert(shard, ShardFollower::new(backup, roster.clone(), shard, progress, restoration)?);
         }
 
         let mut follower = BankFollower {
@@ -206,7 +206,8 @@ impl BankFollower {
             let fork = fork.map(|fork| (parent, fork.position));
             let progress =
                 FollowedShard { end, settled: nanos, level, fork, unjournaled: Unjournaled::default() };
-            self.shards.insert(child, ShardFollower::new(&self.backup, self.roster, child, progress, None)?);
+            self.shards
+                .insert(child, ShardFollower::new(&self.backup, self.roster.clone(), child, progress, None)?);
         }
         Ok(())
     }

@@ -58,11 +58,11 @@ impl ShardFollower {
         Ok(ShardFollower {
             shard,
             backup: backup.into(),
-            majority: roster.majority(),
+            majority: roster.founding_majority(),
             progress,
             cuts: Vec::new(),
             restoration,
-            chain: Chain::new(shard, roster.majority(), progress.end),
+            chain: Chain::new(shard, roster.founding_majority(), progress.end),
             appender: Appender::at(backup, shard, progress.end.position)?,
             links: roster.with_clusters(shard.0).servers_of(shard).map(ServerLink::new).collect(),
             wall: None,

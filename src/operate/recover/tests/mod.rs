@@ -58,6 +58,7 @@ fn blank_disk(topology: Topology, server: NodeId) -> (MemDisk, Wal<MemDisk>) {
         cluster_id: 7,
         topology,
         server,
+        shard: topology.roster().shard_of(server),
         incarnation: server.0.into(),
         origin: Origin::Founder,
     };

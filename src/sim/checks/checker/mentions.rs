@@ -116,7 +116,11 @@ impl Checker {
             self.sessions.check_reference(shard, session);
         }
         let (range, participants, commits) = match block {
-            Command::Open { .. } | Command::Rejoin { .. } | Command::Level { .. } | Command::MoreSessions => {
+            Command::Open { .. }
+            | Command::Rejoin { .. }
+            | Command::Lineup(_)
+            | Command::Level { .. }
+            | Command::MoreSessions => {
                 return;
             }
             Command::Clock { forgotten, .. } => return self.see_forgotten_keys(shard, forgotten),

@@ -157,7 +157,7 @@ impl Checker {
         });
         Checker {
             topology,
-            roster,
+            roster: roster.clone(),
             map: topology.placement().founding_map(),
             account_map: topology.unmoved(),
             logs: logs.collect(),
@@ -333,7 +333,7 @@ impl Checker {
             for (_, digest) in &divergence.others {
                 let stopped = self.stopped.entry((shard, divergence.slot, *digest)).or_default();
                 stopped.insert(divergence.server);
-                let few = stopped.len() < self.roster.majority();
+                let few = stopped.len() < self.roster.founding_majority();
                 assert!(
                     few,
                     "P4: a majority was right, but all of its servers stopped: {stopped:?}, {divergence}"

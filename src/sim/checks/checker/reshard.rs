@@ -43,8 +43,8 @@ impl Checker {
 
         self.account_map = new[0].account_map().clone();
         self.keys.follow_reshard(&self.account_map, &old, new);
-        self.sessions.expire_all(self.roster);
-        self.acceptances = Acceptances::new(self.roster);
+        self.sessions.expire_all(&self.roster);
+        self.acceptances = Acceptances::new(self.roster.clone());
         for txn in self.txns.values_mut() {
             txn.precedes_reshard = true;
         }

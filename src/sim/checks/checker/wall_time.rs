@@ -158,7 +158,7 @@ impl Checker {
         let clocks = self.roster.servers_of(shard).filter_map(|server| self.walls.shown.get(&server));
         let mut times = Vec::from_iter(clocks.map(|clock| self.walls.now + clock.least_seen_lead));
         times.sort_unstable_by(|one, other| other.cmp(one));
-        let passed = times.get(self.roster.majority() - 1).copied().unwrap_or_default();
+        let passed = times.get(self.roster.founding_majority() - 1).copied().unwrap_or_default();
 
         let proposal = Proposal { is_reached: self.clocks_have_reached(shard, wall), passed };
         self.walls.proposals.insert((shard, wall), proposal);
@@ -191,7 +191,7 @@ impl Checker {
         let earliest = wall.saturating_sub(bound.as_nanos() as u64);
         let clocks = self.roster.servers_of(shard).filter_map(|server| self.walls.shown.get(&server));
         clocks.filter(|clock| self.walls.now + clock.greatest_lead >= earliest).count()
-            >= self.roster.majority()
+            >= self.roster.founding_majority()
     }
 
     /// Checks the wall time in a decided slot, and returns it. Returns `None` if the slot has none.

@@ -64,7 +64,7 @@ impl Disasters {
         let roster = world.options.roster();
         let mut sample = Vec::new();
         for shard in roster.shards() {
-            let server = roster.servers_of(shard).nth(self.rng.below(roster.cluster_size() as u64) as usize);
+            let server = roster.servers_of(shard).nth(self.rng.below(roster.founding_size() as u64) as usize);
             let log = server.and_then(|server| log_of(world, server)).unwrap_or_default();
             sample.push((world.checker.values(shard).len(), log));
         }

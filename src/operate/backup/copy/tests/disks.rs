@@ -39,8 +39,14 @@ pub(super) fn disk_from(
     let disk = MemDisk::new();
     let server = NodeId(server);
     let incarnation = server.0.into();
-    let identity =
-        DirectoryIdentity { cluster_id: 7, topology, server, incarnation, origin: Origin::Founder };
+    let identity = DirectoryIdentity {
+        cluster_id: 7,
+        topology,
+        server,
+        shard: topology.roster().shard_of(server),
+        incarnation,
+        origin: Origin::Founder,
+    };
     let mut wal = Wal::format(disk.clone(), identity, 1 << 16).expect("format");
     if let Some(bank) = start {
         let image = VerifiedImage::new(
