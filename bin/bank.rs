@@ -17,6 +17,7 @@ mod import;
 mod manual;
 mod recover;
 mod request;
+mod resize;
 mod steer;
 
 use std::path::PathBuf;
@@ -163,6 +164,10 @@ enum Command {
     Add(growth::Add),
     /// Move half of a cluster's named accounts to an added one.
     Split(growth::Split),
+    /// Change the number of servers in a cluster while it runs.
+    Resize(resize::Resize),
+    /// Put a new server in the place of another while the bank runs.
+    Replace(resize::Replace),
     /// Move money and read balances in a running bank.
     #[command(override_usage = "bank client [BANK | --config <BANK>] [COMMAND]")]
     #[command(after_help = "Without a request, this starts a prompt, for which the configuration must set \
@@ -670,6 +675,8 @@ fn execute(command: Command, typed: Option<TypedRequest>) -> Result<Exit, Comman
         }
         Command::Add(add) => done(add.run()?),
         Command::Split(split) => done(split.run()?),
+        Command::Resize(resize) => done(resize.run()?),
+        Command::Replace(replace) => done(replace.run()?),
         Command::Grow { config, accounts } => done(grow::grow(&config.path, accounts)?),
         Command::Client { config, request } => {
             match typed.map(ClientRequest::Typed).or(request.map(Request::into_request)) {

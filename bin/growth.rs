@@ -12,9 +12,9 @@ use shardpaxosbank::types::ShardId;
 
 use crate::{BankOperand, config_file};
 
-/// The operands of both commands: an optional bank, followed by names of clusters.
+/// The operands of a command about clusters: an optional bank, followed by names of clusters.
 #[derive(Args)]
-struct Operands {
+pub struct Operands {
     /// The bank's directory or configuration file, which may be left out, and then each cluster by
     /// a name such as C4.
     #[arg(value_name = "OPERAND")]
@@ -27,7 +27,7 @@ struct Operands {
 impl Operands {
     /// Returns the path of the configuration, and the `N` clusters. `hint` is the error message for
     /// any other operands.
-    fn parse<const N: usize>(mut self, hint: &str) -> Result<(PathBuf, [ShardId; N]), CommandError> {
+    pub fn parse<const N: usize>(mut self, hint: &str) -> Result<(PathBuf, [ShardId; N]), CommandError> {
         let has_bank = self.words.len() > N && self.config.is_none();
         let bank = has_bank.then(|| configuration::locate(self.words.remove(0)));
         let cluster = |word: &PathBuf| {

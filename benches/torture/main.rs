@@ -7,7 +7,8 @@
 //! prove anything.
 //!
 //! Besides the verdict, a run enforces the [`bounds`] for the recovery from each fault, for the
-//! pause after a leader's death, and for the throughput beside a throttled server.
+//! pause after a leader's death, and for the throughput beside a throttled server. It ends with
+//! [changes of servers](resize).
 
 mod faults;
 mod fuzz;
@@ -17,6 +18,7 @@ mod load;
 mod net;
 mod overload;
 mod proxy;
+mod resize;
 mod servers;
 
 use std::process::ExitCode;
@@ -132,7 +134,7 @@ fn in_place(
     act: impl FnOnce(&mut Servers) -> Result<ExitCode, String>,
 ) -> Result<ExitCode, String> {
     let place = tempfile::Builder::new().prefix("bank-torture-").tempdir().map_err(|e| e.to_string())?;
-    net::build(SERVERS)?;
+    net::build(SERVERS + resize::NEWCOMERS)?;
     let mut servers = Servers::found(place.path(), accounts, INITIAL_BALANCE)?;
     let done = act(&mut servers);
     drop(servers);
@@ -170,8 +172,16 @@ fn attack(servers: &mut Servers, seed: u64, time: Duration) -> Result<ExitCode, 
     if let Some(split) = split {
         println!("a split in {} attempts", split.finish()?);
     }
+    let calm_changes = resize::change(servers, &load, &mut rng)?;
     let records = load.end()?;
     servers.heal()?;
+    for span in calm_changes {
+        let wait = load::record::longest_wait(&records, span);
+        println!("the longest request during a change of servers without faults: {} ms", wait.as_millis());
+        if wait > resize::LONGEST_WAIT {
+            missed.push(format!("{:?} for a request during a change of servers", resize::LONGEST_WAIT));
+        }
+    }
     tally.print();
     let state = State::read(servers.context(), &records, bounds::RECOVERY)?;
     let wrong = verdict::judge(&servers.topology(), &records, &state);

@@ -22,6 +22,7 @@ use shardpaxosbank::types::{NodeId, ShardId};
 use crate::load::state::has_journal;
 use crate::net;
 use crate::proxy::Proxy;
+use crate::resize::NEWCOMERS;
 
 pub const CLUSTERS: u16 = 3;
 pub const PER_CLUSTER: u16 = 3;
@@ -78,16 +79,48 @@ impl Servers {
             std::fs::write(&path, text(reader)).map_err(|e| format!("{}: {e}", path.display()))?;
         }
         let config = config_file::load(&config_path(dir, 0))?;
-        let running = (1..=SERVERS).map(|_| None).collect();
+        let running = (1..=SERVERS + NEWCOMERS).map(|_| None).collect();
         let mut all = Servers { dir: dir.into(), config, running, proxies };
         for server in 1..=SERVERS {
-            let place = all.place(server);
-            std::fs::create_dir_all(&place).map_err(|e| format!("{}: {e}", place.display()))?;
-            net::run(&format!("mount -t tmpfs -o size={DISK} tmpfs {}", place.display()))?;
-            all.start(server)?;
+            all.add(server)?;
         }
         found(&all.config_file(), bounds::RECOVERY).map_err(|e| e.to_string())?;
         Ok(all)
+    }
+
+    /// Gives a server its disk, and starts it for the first time.
+    pub fn add(&mut self, server: u16) -> Result<(), String> {
+        let place = self.place(server);
+        std::fs::create_dir_all(&place).map_err(|e| format!("{}: {e}", place.display()))?;
+        net::run(&format!("mount -t tmpfs -o size={DISK} tmpfs {}", place.display()))?;
+        if server > SERVERS {
+            std::fs::copy(self.config_file(), config_path(&self.dir, server)).map_err(|e| e.to_string())?;
+        }
+        self.start(server)
+    }
+
+    /// Reads the configuration of clients again, because a command has changed it.
+    pub fn reload(&mut self) -> Result<(), String> {
+        self.config = config_file::load(&self.config_file())?;
+        Ok(())
+    }
+
+    /// Waits until the retired servers have stopped by themselves.
+    pub fn await_retired(&mut self) -> Result<(), String> {
+        let roster = self.context().roster();
+        let since = Instant::now();
+        for (server, slot) in
+            (1..).map(NodeId).zip(&mut self.running).filter(|(server, _)| roster.is_retired(*server))
+        {
+            while slot.as_mut().is_some_and(|child| matches!(child.try_wait(), Ok(None))) {
+                if since.elapsed() > bounds::RECOVERY {
+                    return Err(format!("{server} is retired, but does not stop"));
+                }
+                crate::pause(Duration::from_millis(50));
+            }
+            *slot = None;
+        }
+        Ok(())
     }
 
     /// The mount point of a server's disk.
@@ -216,7 +249,7 @@ impl Servers {
             if let Some(fallen) = self.fallen() {
                 return Err(fallen);
             }
-            let ill = (1..=SERVERS).find_map(|server| {
+            let ill = self.context().roster().servers().find_map(|NodeId(server)| {
                 let Some(status) = self.status(server) else {
                     return Some(format!("S{server} does not answer"));
                 };
@@ -245,7 +278,7 @@ impl Servers {
 
 impl Drop for Servers {
     fn drop(&mut self) {
-        for server in 1..=SERVERS {
+        for server in 1..=SERVERS + NEWCOMERS {
             if self.is_running(server) {
                 let _ = self.kill(server);
             }

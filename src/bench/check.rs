@@ -123,7 +123,7 @@ pub(crate) fn check(fleet: &mut dyn Fleet, before: &[u64], finished: &Finished) 
             ));
         }
         // While the outcome of a transfer is unknown, the balances cannot be predicted.
-        for server in topology.roster().servers_of(shard).filter(|_| finished.unresolved == 0) {
+        for server in fleet.context().roster().servers_of(shard).filter(|_| finished.unresolved == 0) {
             for (AccountId(account), balance) in of_server(fleet, shard, server)? {
                 let had = before[account as usize - 1];
                 let change = finished.changes[account as usize - 1];

@@ -195,12 +195,11 @@ fn submit_at(config: &ClusterConfig, servers: Vec<NodeId>, op: &Op) -> Result<Re
 }
 
 fn local_balances(config: &ClusterConfig, path: &Path, account: AccountId) -> Result<String, CommandError> {
-    let topology = &config.context.topology;
     let shard = config.context.account_map().home_of(account).ok_or_else(|| aborted("unknown-account"))?;
     let mut lines = Vec::new();
     let mut answered = false;
     let mut absent = 0;
-    for server in topology.roster().servers_of(shard) {
+    for server in config.context.roster().servers_of(shard) {
         let report = connection::ask(&config.context, server, &AdminCommand::Balances(vec![account]));
         answered |= report.is_ok();
         let line = match report {

@@ -75,7 +75,7 @@ pub(crate) fn histories(runner: &mut Runner, accounts: &[AccountId]) -> Result<S
 pub(crate) fn logs(runner: &mut Runner, file: &SetFile) -> Result<String, CommandError> {
     runner.catch_up()?;
     let used: BTreeSet<AccountId> = file.sets.iter().flat_map(|set| set.all_transfer_accounts()).collect();
-    let servers: Vec<NodeId> = runner.topology().roster().servers().collect();
+    let servers: Vec<NodeId> = runner.servers.context().founding_clusters().servers().collect();
     let mut has_others = false;
     let table = side_by_side(runner, &servers, RowLimit::Abridged, |transfer| {
         let is_used = used.contains(&transfer.from) || used.contains(&transfer.to);
@@ -195,7 +195,7 @@ fn journal_lengths(servers: &mut RunServers) -> VecMap<ShardId, u64> {
     let mut lengths = VecMap::new();
     for (server, status) in servers.statuses() {
         let length = status.and_then(|status| status.ledger).map_or(0, |ledger| ledger.journal.length);
-        let longest = lengths.entry(servers.topology().roster().shard_of(server)).or_default();
+        let longest = lengths.entry(servers.roster().shard_of(server)).or_default();
         *longest = length.max(*longest);
     }
     lengths
@@ -331,12 +331,13 @@ fn numbered_total(runner: &mut Runner) -> Result<String, CommandError> {
 /// Asks each server for its total, and which of the transactions in `about` it has committed.
 fn count_money(servers: &mut RunServers, statuses: &[(NodeId, Option<Status>)], about: &[TxnId]) -> Total {
     let topology = *servers.topology();
+    let roster = servers.context().founding_clusters();
     let nothing = |shard| ShardMoney { shard, has_leader: false, servers: Vec::new() };
     let mut shards: Vec<ShardMoney> = topology.roster().shards().map(nothing).collect();
     // Added clusters have no numbered accounts.
-    for (server, status) in statuses.iter().take(topology.roster().server_count()) {
+    for (server, status) in statuses.iter().filter(|(server, _)| roster.has_server(*server)) {
         let money = money(servers, *server, about);
-        let shard = &mut shards[topology.roster().shard_of(*server).index()];
+        let shard = &mut shards[roster.shard_of(*server).index()];
         let is_leader = status.as_ref().is_some_and(|status| leads(status, status.uptime));
         shard.has_leader |= is_leader && money.is_ok() && !servers.state(*server).is_stale();
         shard.servers.push(Holding { server: *server, state: servers.state(*server), money });

@@ -179,6 +179,12 @@ struct PreparedRun {
 fn prepare_run(args: &RunArgs, interrupt: Receiver<()>) -> Result<PreparedRun, CommandError> {
     let name = args.file.as_ref().map_or("demo".into(), |path| path.display().to_string());
     let config = args.config.as_deref().map(configuration::load).transpose()?;
+    if config.as_ref().is_some_and(|config| !config.context.founding_clusters().lineups().is_empty()) {
+        return Err(CommandError::usage(
+            "set files number the servers cluster by cluster, but those of this bank have changed; use `bank \
+             prompt`, or run the file on a bank of its own",
+        ));
+    }
     let bytes = args.file.as_deref().map_or(Ok(tour::FILE.into()), set_file::read);
     let bytes = bytes.or_usage(format_args!("{name}: cannot be read"))?;
     let is_tour = bytes == tour::FILE.as_bytes();

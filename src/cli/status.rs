@@ -10,7 +10,7 @@ use crate::base::clock::wall_time;
 use crate::base::types::{NodeId, Slot};
 use crate::base::vec_map::VecMap;
 use crate::node::health::lag_of;
-use crate::node::health::poll::{StatusResult, look, poll_while_settling};
+use crate::node::health::poll::{StatusResult, learn_and_look, poll_while_settling};
 use crate::node::health::text::BankHealth;
 use crate::node::http;
 use crate::operate::configuration::{self, advise_start};
@@ -18,6 +18,7 @@ use crate::terminal::exit::{CommandError, Exit, after_output, deliver};
 use crate::terminal::print::layout::{Grid, GridCell, NONE, Tone, duration, fold, joined, whole_seconds};
 use crate::terminal::{print, signals};
 use crate::transport::admin::connection::AskError;
+use crate::transport::admin::status::Seat;
 use crate::transport::admin::status::{ServerRole, Status};
 use crate::transport::connections::Context;
 
@@ -37,11 +38,11 @@ pub enum StatusFormat {
 
 /// Queries all servers and prints their status. The exit code is 1 unless the bank is healthy.
 pub fn status(path: &Path, format: StatusFormat) -> Result<Exit, CommandError> {
-    let context = &configuration::load(path)?.context;
+    let context = &mut configuration::load(path)?.context;
     if format == StatusFormat::Watch {
         return Ok(watch(context, path, &signals::interrupt()?));
     }
-    let (statuses, health) = poll_while_settling(|| look(context));
+    let (statuses, health) = poll_while_settling(|| learn_and_look(context));
     let text = match format {
         StatusFormat::Json => format!("{:#}", to_json(&statuses, &health, context)),
         _ => to_text(&statuses, &health, context, path),
@@ -54,9 +55,9 @@ fn exit_code(health: &BankHealth) -> Exit {
 }
 
 /// Prints an overview every second. The exit code is that of the last one.
-fn watch(context: &Context, path: &Path, interrupt: &Receiver<()>) -> Exit {
+fn watch(context: &mut Context, path: &Path, interrupt: &Receiver<()>) -> Exit {
     loop {
-        let (statuses, health) = look(context);
+        let (statuses, health) = learn_and_look(context);
         // Clears the terminal, so that the new overview replaces the old one.
         let clear = if print::out_is_terminal() { print::CLEAR } else { "" };
         let written = print::line(format_args!("{clear}{}", to_text(&statuses, &health, context, path)));
@@ -202,6 +203,9 @@ fn state_of(server: NodeId, status: &Status, lag: u64) -> [String; 8] {
         (true, ..) => "stopped".into(),
         (_, true, _) => "disconnected".into(),
         (_, _, true) => format!("{}, repairing", status.role),
+        _ if status.seat() != Seat::Member => {
+            format!("{}, {}", status.role, status.seat().name())
+        }
         _ => status.role.to_string(),
     };
     let log = match status.room {

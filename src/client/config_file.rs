@@ -136,7 +136,7 @@ pub(crate) fn server_in(roster: &Roster, name: &str) -> Result<NodeId, Fault> {
     }
 }
 
-fn server_number(name: &str) -> Option<NodeId> {
+pub(crate) fn server_number(name: &str) -> Option<NodeId> {
     name.strip_prefix(['S', 's', 'N', 'n'])?.parse().ok().map(NodeId)
 }
 

@@ -65,8 +65,13 @@ impl Endpoints {
         [&self.peer, &self.client].into_iter().chain(&self.admin)
     }
 
+    /// Returns the entry of these addresses in an [`AddressBook`].
+    pub(crate) fn texts(&self) -> Vec<String> {
+        self.all().map(Address::to_string).collect()
+    }
+
     /// Parses an entry of an [`AddressBook`].
-    fn parse(texts: &[String]) -> Option<Endpoints> {
+    pub(crate) fn parse(texts: &[String]) -> Option<Endpoints> {
         let mut addresses = texts.iter().map(|text| text.parse().ok());
         Some(Endpoints {
             peer: addresses.next()??,
@@ -103,6 +108,12 @@ impl Context {
         self.topology.roster().with_clusters(clusters).with_lineups(self.lineups.clone())
     }
 
+    /// The clusters with which the bank was created, with their present servers.
+    pub fn founding_clusters(&self) -> Roster {
+        let lineups = self.lineups.iter().filter(|(shard, _)| shard.0 <= self.topology.clusters);
+        self.topology.roster().with_lineups(lineups.map(|(shard, lineup)| (shard, lineup.clone())).collect())
+    }
+
     /// Takes those of `lineups` that are newer than its own, with the addresses of their new
     /// servers. Returns whether there were any.
     pub fn learn(&mut self, lineups: &Lineups) -> bool {
@@ -136,8 +147,7 @@ impl Context {
 
     /// Returns the addresses of `servers` in the form that a lineup stores.
     pub fn address_book(&self, servers: impl IntoIterator<Item = NodeId>) -> AddressBook {
-        let texts =
-            |server| Some((server, self.addresses.get(&server)?.all().map(Address::to_string).collect()));
+        let texts = |server| Some((server, self.addresses.get(&server)?.texts()));
         servers.into_iter().filter_map(texts).collect()
     }
 

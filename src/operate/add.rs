@@ -1,31 +1,25 @@
 //! `bank add`: adds a cluster to the configuration, and creates the certificates and data
 //! directories of its servers.
 //!
-//! The command contacts no server. It replaces the configuration file last, so after a failure the
-//! bank does not list the cluster, although new certificates and directories may remain.
+//! The command needs no server, but asks those that run which numbers they have used. It replaces
+//! the configuration file last, so after a failure the bank does not list the cluster, although new
+//! certificates and directories may remain.
 
-use std::collections::BTreeMap;
-use std::fs;
-use std::io::{self, Write};
-use std::os::unix::fs::{MetadataExt, fchown};
 use std::path::{Path, PathBuf};
 
-use serde::Deserialize;
-use toml::Spanned;
-
+use crate::base::config::Lineup;
 use crate::base::config::Topology;
-use crate::base::os::{durable, whole};
-use crate::base::types::{NodeId, ShardId};
-use crate::client::config_file;
+use crate::base::os::durable;
+use crate::base::types::ShardId;
 use crate::net::address::is_local;
 use crate::node::bank_dir::server_dir;
 use crate::node::health::list;
 use crate::operate::access::certify_added;
-use crate::operate::addresses::PortPlan;
 use crate::operate::configuration::{self, argument, quoted};
 use crate::operate::init::format_founders;
+use crate::operate::server_list::{EditedFile, new_servers};
 use crate::terminal::exit::{CommandError, ResultExt, cannot_be};
-use crate::terminal::print::layout::{cluster, count};
+use crate::terminal::print::layout::cluster;
 use crate::transport::connections::Context;
 
 /// Arguments of `bank add`.
@@ -54,15 +48,18 @@ pub struct AddArgs {
 /// or a file cannot be written.
 pub fn add(args: &AddArgs) -> Result<String, CommandError> {
     let path = &args.config;
-    let context = configuration::load(path)?.context;
+    let context = configuration::load_current(path)?.context;
     check_cluster_number(args, &context)?;
-    let servers: Vec<NodeId> = context.roster().servers_of(args.cluster).collect();
-    let old = whole::read_text(path, whole::CONFIGURATION).or_usage(cannot_be("read", path))?;
-    let text = with_server_lines(&old, &server_lines(args, &context)?).ok_or_else(|| {
-        CommandError::usage("[servers] needs one line for each server, as `bank init` writes it")
-            .about(path.display())
-    })?;
-    let config = config_file::check(path, &text).map_err(CommandError::usage)?;
+    let new = new_servers(&context, context.roster().founding_size(), &args.hosts, args.base_port)?;
+    let servers = Vec::from_iter(new.keys().copied());
+    let mut grown = context.clone();
+    grown.addresses.extend(new);
+    if !context.roster().servers_of(args.cluster).eq(servers.iter().copied()) {
+        let known = context.lineups.iter().map(|(shard, lineup)| (shard, lineup.clone()));
+        grown.lineups = known.chain([(args.cluster, Lineup::founding(servers.iter().copied()))]).collect();
+    }
+    let file = EditedFile::new(path, &grown)?;
+    let config = file.config.clone();
     let roster = config.context.roster();
     let data = args.data_dir.as_deref().or(path.parent()).unwrap_or(Path::new(""));
     let mut dirs = servers.iter().map(|server| server_dir(data, *server));
@@ -78,7 +75,7 @@ pub fn add(args: &AddArgs) -> Result<String, CommandError> {
     if !args.config_only {
         format_founders(data, context.cluster_id, context.topology, &roster, servers.iter().copied())?;
     }
-    replace(path, &text).or_usage(cannot_be("written", path))?;
+    file.write(path)?;
     Ok(format!(
         "Added {} with {} to {}.\nThe previous file is kept as {}.\n{}",
         cluster(args.cluster),
@@ -106,65 +103,6 @@ fn check_cluster_number(args: &AddArgs, context: &Context) -> Result<(), Command
     Err(CommandError::usage(why).about(cluster(args.cluster)))
 }
 
-/// Returns the new servers' lines for `[servers]`. Each server gets the lowest ports that the
-/// configuration does not use on its host.
-fn server_lines(args: &AddArgs, context: &Context) -> Result<String, CommandError> {
-    let first = &context.addresses[&NodeId(1)];
-    let size = context.roster().founding_size();
-    if args.hosts.is_empty() && !is_local(first.peer.host()) {
-        return Err(CommandError::usage(
-            "the bank runs on named hosts; name those of the new servers with --host",
-        ));
-    }
-    if args.hosts.len() > size {
-        return Err(CommandError::usage(format!(
-            "--host: too many hosts, because a cluster has only {}",
-            count(size as u64, "server")
-        )));
-    }
-    let mut plan = args.base_port.map_or_else(|| PortPlan::starting_at(first), PortPlan::from_base_port);
-    for server in context.addresses.values() {
-        plan.avoid(server);
-    }
-    let mut hosts = args.hosts.iter().map(String::as_str).cycle();
-    let mut lines = String::new();
-    for server in context.roster().servers_of(args.cluster) {
-        let host = hosts.next().unwrap_or(first.peer.host());
-        lines += &format!("\n{}", plan.line(server, &[host; 3]));
-    }
-    Ok(lines)
-}
-
-/// Inserts `lines` after the last server of the configuration `text`, and keeps everything else.
-/// Returns `None` if the lines would end up outside `[servers]`.
-fn with_server_lines(text: &str, lines: &str) -> Option<String> {
-    #[derive(Deserialize)]
-    struct Listed {
-        servers: BTreeMap<String, Spanned<toml::Value>>,
-    }
-    let servers = |text: &str| toml::from_str::<Listed>(text).ok().map(|file| file.servers);
-    let before = servers(text)?;
-    let last = before.values().map(|entry| entry.span().end).max()?;
-    let (head, tail) = text.split_at(text[last..].find(['\r', '\n']).map_or(text.len(), |rest| last + rest));
-    let longer = [head, lines, tail].concat();
-    (servers(&longer)?.len() > before.len()).then_some(longer)
-}
-
-/// Replaces a file atomically, because running servers read it.
-fn replace(path: &Path, text: &str) -> io::Result<()> {
-    let path = fs::canonicalize(path)?;
-    let old = fs::metadata(&path)?;
-    let draft = path.with_extension(format!("{:08x}.new", rand::random::<u32>()));
-
-    durable::replace(&path, &draft, 0o600, |mut file| {
-        file.write_all(text.as_bytes())?;
-        // Only root may change the owner of a file, and only root needs to, so a failure is
-        // ignored.
-        let _ = fchown(file, Some(old.uid()), Some(old.gid()));
-        file.set_permissions(old.permissions())
-    })
-}
-
 /// Returns the cluster that should be split to fill `child`. The clusters split round-robin, so
 /// that their shares of the buckets stay as equal as possible. `founders` is the number of founding
 /// clusters.
@@ -183,7 +121,8 @@ fn next_steps(args: &AddArgs, context: &Context) -> String {
     if !args.config_only && args.hosts.iter().all(|host| is_local(host)) {
         let data = args.data_dir.as_ref().map_or(String::new(), |dir| format!(" --data-dir {}", quoted(dir)));
         // A cluster of one server cannot restart without an outage.
-        let stop = if context.roster().founding_size() == 1 { "down" } else { "restart" };
+        let roster = context.roster();
+        let stop = if roster.shards().any(|shard| roster.size_of(shard) == 1) { "down" } else { "restart" };
         return format!(
             "Restart the running servers, and start the new ones:\n  bank {stop} {bank}{data} && bank up {bank}{data}\n{split}"
         );
@@ -202,6 +141,8 @@ fn next_steps(args: &AddArgs, context: &Context) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     const FILE: &str = "cluster_id = \"000102030405060708090a0b0c0d0e0f\"\nclusters = 1\n\

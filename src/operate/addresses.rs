@@ -17,7 +17,7 @@ pub(super) struct PortPlan {
 
 /// Returns a key for the machine of `host`: the empty string for any name that [`is_local`]
 /// accepts, and otherwise the host itself.
-fn machine(host: &str) -> String {
+pub(super) fn machine(host: &str) -> String {
     if is_local(host) { String::new() } else { host.to_string() }
 }
 
@@ -41,6 +41,21 @@ impl PortPlan {
     /// Chooses ports for `server`, and returns its line for `[servers]`. `hosts` are its hosts for
     /// peers, for clients and for the admin pages, in that order.
     pub(super) fn line(&mut self, server: NodeId, hosts: &[&str]) -> String {
+        let field = |(name, address)| format!("{name} = {address:?}");
+        let fields: Vec<String> =
+            ["peer", "client", "admin"].into_iter().zip(self.take(hosts)).map(field).collect();
+        format!("{server} = {{ {} }}", fields.join(", "))
+    }
+
+    /// Chooses the addresses of a server on `host`.
+    pub(super) fn endpoints(&mut self, host: &str) -> Result<Endpoints, String> {
+        let texts = self.take(&[host; 3]);
+        let why = || format!("{:?} is no address; check --host and --base-port", texts[0]);
+        Endpoints::parse(&texts).filter(|parsed| parsed.all().count() == texts.len()).ok_or_else(why)
+    }
+
+    /// Returns the lowest addresses on `hosts` that are not taken, and takes them.
+    fn take(&mut self, hosts: &[&str]) -> Vec<String> {
         let mut addresses: Vec<(&str, u32)> =
             hosts.iter().copied().zip(self.lowest.iter().copied()).collect();
         while addresses.iter().any(|(host, port)| self.taken.contains(&(machine(host), *port))) {
@@ -49,8 +64,6 @@ impl PortPlan {
             }
         }
         self.taken.extend(addresses.iter().map(|(host, port)| (machine(host), *port)));
-        let field = |(name, (host, port))| format!("{name} = {:?}", format!("{host}:{port}"));
-        let fields: Vec<String> = ["peer", "client", "admin"].into_iter().zip(addresses).map(field).collect();
-        format!("{server} = {{ {} }}", fields.join(", "))
+        addresses.into_iter().map(|(host, port)| format!("{host}:{port}")).collect()
     }
 }

@@ -54,6 +54,13 @@ pub fn load(path: &Path) -> Result<ClusterConfig, CommandError> {
     Ok(config)
 }
 
+/// Like [`load`], with the changes of servers that the running ones know and the file lacks.
+pub(crate) fn load_current(path: &Path) -> Result<ClusterConfig, CommandError> {
+    let mut config = load(path)?;
+    poll::learn_servers(&mut config.context);
+    Ok(config)
+}
+
 /// Returns the advice for a user whose bank does not answer at all.
 pub(crate) fn advise_start(context: &Context, config: &Path) -> String {
     let shown =

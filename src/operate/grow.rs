@@ -33,7 +33,7 @@ const MAX_NEW_ACCOUNTS: u64 = 100_000_000;
 /// The number is out of range, or a cluster cannot add accounts now. Other clusters may have added
 /// theirs, and the command can be repeated.
 pub fn grow(path: &Path, accounts: u64) -> Result<String, CommandError> {
-    let config = configuration::load(path)?;
+    let config = configuration::load_current(path)?;
     configuration::check_clusters(&config.context, path)?;
     let context = &poll::counted(&config.context);
     let before = current_accounts(context, path)?;

@@ -128,6 +128,18 @@ pub(super) fn format_founders(
     roster: &Roster,
     servers: impl Iterator<Item = NodeId>,
 ) -> Result<(), CommandError> {
+    format_servers(data, cluster_id, topology, roster, Origin::Founder, servers)
+}
+
+/// Formats a directory in `data` for each of `servers`. `origin` says whether they may vote.
+pub(super) fn format_servers(
+    data: &Path,
+    cluster_id: u128,
+    topology: Topology,
+    roster: &Roster,
+    origin: Origin,
+    servers: impl Iterator<Item = NodeId>,
+) -> Result<(), CommandError> {
     let format = |server| {
         let dir = server_dir(data, server);
         let disk = FileDisk::open(&dir).map_err(CommandError::usage)?;
@@ -137,7 +149,7 @@ pub(super) fn format_founders(
             server,
             shard: roster.shard_of(server),
             incarnation: rand::random(),
-            origin: Origin::Founder,
+            origin,
         };
         format_log(disk, identity).map(drop).or_usage(dir.display())
     };

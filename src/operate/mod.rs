@@ -19,5 +19,7 @@ pub mod init;
 mod read_ahead;
 pub(crate) mod reconcile;
 pub mod recover;
+pub mod resize;
+mod server_list;
 pub mod split;
 pub mod steer;

@@ -34,13 +34,13 @@ type Statuses = VecMap<NodeId, StatusResult>;
 ///
 /// The server is not ready, its cluster has no leader, or the leader cannot hand over.
 pub fn lead(path: &Path, name: &str) -> Result<String, CommandError> {
-    let context = &configuration::load(path)?.context;
+    let context = &configuration::load_current(path)?.context;
     let server = server_in(&context.roster(), name).map_err(CommandError::usage)?;
     let shard = context.roster().shard_of(server);
     let name = cluster(shard);
     let leader_in = |statuses: &Statuses| {
         let answers = statuses.values().flatten().map(|status| (status.server, status)).collect();
-        ClusterHealth::new(shard, &context.topology, &answers).leader
+        ClusterHealth::new(shard, &context.topology, &context.roster(), &answers).leader
     };
     let statuses =
         poll_until(context, |statuses| statuses[&server].is_err() || leader_in(statuses).is_some());
@@ -74,7 +74,7 @@ pub fn lead(path: &Path, name: &str) -> Result<String, CommandError> {
 ///
 /// A server is down or runs an earlier release, the user declines, or a cluster decides nothing.
 pub fn raise_level(path: &Path, is_confirmed: bool) -> Result<String, CommandError> {
-    let context = &configuration::load(path)?.context;
+    let context = &configuration::load_current(path)?.context;
     let statuses = poll::ask_all(context);
     if let Some(why) = outdated_file(&context.roster(), statuses.values().flatten()) {
         return Err(CommandError::usage(why));

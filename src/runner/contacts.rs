@@ -27,7 +27,7 @@ impl Runner {
     }
 
     fn hand_over_to(&mut self, contact: NodeId) -> Result<Option<Takeover>, CommandError> {
-        let shard = self.topology().roster().shard_of(contact);
+        let shard = self.servers.roster().shard_of(contact);
         let mut takeover = None;
         let mut attempts = 0;
         while let Some(leader) = self.servers.leader(shard)? {

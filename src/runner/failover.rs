@@ -19,14 +19,14 @@ impl Stopwatch {
     /// Starts timing. Call it just before the servers in `changes` come up (`true`) or go down
     /// (`false`).
     pub(crate) fn start(changes: &[(NodeId, bool)], servers: &mut RunServers) -> Result<Self, CommandError> {
-        let topology = *servers.topology();
-        let shards: BTreeSet<ShardId> = changes.iter().map(|(s, _)| topology.roster().shard_of(*s)).collect();
+        let roster = servers.roster();
+        let shards: BTreeSet<ShardId> = changes.iter().map(|(s, _)| roster.shard_of(*s)).collect();
         let mut vacancies = Vec::new();
         for shard in shards {
             let leader = servers.leader(shard)?.map(|status| status.server);
             let is_vacant = match leader {
                 Some(leader) => changes.contains(&(leader, false)),
-                None => topology.roster().servers_of(shard).any(|server| changes.contains(&(server, true))),
+                None => roster.servers_of(shard).any(|server| changes.contains(&(server, true))),
             };
             if is_vacant {
                 vacancies.push((shard, leader));

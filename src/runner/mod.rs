@@ -520,7 +520,7 @@ impl Runner {
         self.execute_op(Op::AwaitIdle)?;
         for (shard, reach) in self.servers.roster().shards().zip(self.shard_reaches()?) {
             let ShardReach::Leader { decided, .. } = reach else { continue };
-            for server in self.topology().roster().servers_of(shard) {
+            for server in self.servers.roster().servers_of(shard) {
                 if self.servers.state(server) == ServerState::Live
                     && let Some(AdminReport::Behind { applied }) =
                         self.servers.ask(server, AdminCommand::AwaitApplied(decided))?
@@ -557,7 +557,7 @@ impl Runner {
         if let Some(&ShardReach::Leader { server, .. }) = self.shard_reaches()?.get(cluster.index()) {
             return self.change(server, ServerChange::Fail).map(|_| server);
         }
-        let servers = Vec::from_iter(self.topology().roster().servers_of(cluster));
+        let servers = Vec::from_iter(self.servers.roster().servers_of(cluster));
         let old = self.old_leaders().rfind(|old| servers.contains(old));
         let down = servers.iter().copied().find(|server| !self.servers.state(*server).is_up());
         if let Some(old) = old {

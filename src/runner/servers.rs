@@ -172,7 +172,8 @@ impl RunServers {
     /// with `true` if it has to come up. Excluded servers, which cannot start from their
     /// directories, stay down.
     pub fn changes(&self, live: &[NodeId]) -> Vec<(NodeId, bool)> {
-        let wanted = self.topology.roster().servers().map(|server| (server, live.contains(&server)));
+        let wanted =
+            self.context().founding_clusters().servers().map(|server| (server, live.contains(&server)));
         let changes = wanted.filter(|(server, up)| *up != (self.fleet.state(*server) == ServerState::Live));
         changes.filter(|(server, up)| !(*up && self.fleet.is_excluded(*server))).collect()
     }
@@ -217,8 +218,8 @@ impl RunServers {
     pub(super) fn first_choices(&self, live: &[NodeId], contacts: &[NodeId]) -> Vec<NodeId> {
         let up = |s: &NodeId| live.contains(s) && self.state(*s) == ServerState::Live;
         let choice = |shard: ShardId| {
-            let contact = contacts.iter().copied().find(|c| self.topology.roster().shard_of(*c) == shard);
-            contact.filter(up).or_else(|| self.topology.roster().servers_of(shard).find(up))
+            let contact = contacts.iter().copied().find(|c| self.roster().shard_of(*c) == shard);
+            contact.filter(up).or_else(|| self.roster().servers_of(shard).find(up))
         };
         self.topology.roster().shards().filter_map(choice).collect()
     }
@@ -356,7 +357,7 @@ impl RunServers {
         let row = |(server, status): (NodeId, Option<Status>)| {
             let Status { role, ballot, decided, applied, room, metrics, .. } =
                 status.unwrap_or_else(|| Status::new(server));
-            let shard = self.topology.roster().shard_of(server);
+            let shard = self.roster().shard_of(server);
             let up = self.state(server);
             ServerRow {
                 server,
@@ -387,7 +388,7 @@ impl RunServers {
         }
         let mut table = ServerBalances::new();
         for (shard, accounts) in by_shard {
-            for server in self.topology.roster().servers_of(shard) {
+            for server in self.roster().servers_of(shard) {
                 let stored = match self.ask(server, AdminCommand::Balances(accounts.clone()))? {
                     None => vec![None; accounts.len()],
                     Some(AdminReport::Balances(stored)) if stored.len() == accounts.len() => stored,
@@ -455,7 +456,7 @@ impl RunServers {
 
     /// Returns the status of a live server that leads the cluster of `shard`, if there is one.
     pub(crate) fn leader(&mut self, shard: ShardId) -> Result<Option<Box<Status>>, CommandError> {
-        for server in self.topology.roster().servers_of(shard) {
+        for server in self.roster().servers_of(shard) {
             if self.state(server) == ServerState::Live
                 && let Some(AdminReport::Status(status)) = self.ask(server, AdminCommand::Status)?
                 && leads(&status, status.uptime)
@@ -470,7 +471,7 @@ impl RunServers {
     pub(super) fn collect_elections(&mut self) {
         for (server, status) in self.statuses() {
             for won in status.into_iter().flat_map(|s| s.elections) {
-                let shard = self.topology.roster().shard_of(server);
+                let shard = self.roster().shard_of(server);
                 let at = Duration::from_micros(won.at_us);
                 let election = ElectionReport {
                     shard,

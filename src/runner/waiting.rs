@@ -93,7 +93,7 @@ impl Runner {
         // and peers that have not been notified yet would refuse them.
         let is_chosen = |server| self.leaders.values().any(|leader| *leader == server);
         listeners.sort_by_key(|server| (is_chosen(*server), self.first_choices.contains(server)));
-        let roster = self.topology().roster();
+        let roster = self.servers.context().founding_clusters();
         for server in listeners {
             let peers: Vec<NodeId> = roster.peers_of(server).filter(|peer| absent.contains(peer)).collect();
             // A server that refuses the notification falls back on its timeouts.
@@ -219,7 +219,7 @@ impl Runner {
         }
         let live = self.live_shards(&statuses);
         self.coordinator.send(CoordinatorCommand::LiveShards(live.clone()));
-        self.disks.resize(roster.server_count(), DiskSpeed::default());
+        self.disks.resize(roster.last_server().0.into(), DiskSpeed::default());
         for status in &statuses {
             let disk = &mut self.disks[status.server.index()];
             disk.update(status.metrics.sync_durations);
@@ -237,7 +237,8 @@ impl Runner {
         let roster = self.servers.roster();
         let is_live = |shard: &ShardId| {
             let mut members = statuses.iter().filter(|status| roster.shard_of(status.server) == *shard);
-            members.clone().filter(|status| can_vote(status)).count() >= roster.founding_majority()
+            let counts = |status: &&Status| can_vote(status) && roster.is_member(status.server);
+            members.clone().filter(counts).count() >= roster.majority_of(*shard)
                 && !members.any(|status| has_finding(status, FindingKind::ShardFromThePast))
         };
         roster.shards().filter(is_live).collect()

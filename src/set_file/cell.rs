@@ -177,7 +177,7 @@ fn amount(text: &str) -> Result<i64, RowMistake> {
 pub(crate) fn server(text: &str, roster: &Roster) -> Result<NodeId, RowMistake> {
     let name = &*plain(text);
     let name = name.trim().trim_matches(['\'', '"']);
-    let accepted = || format!("S1…S{0} or n1…n{0}", roster.server_count());
+    let accepted = || format!("S1…S{0} or n1…n{0}", roster.last_server().0);
     let digits = server_number(name).or(is_digits(name).then_some(name));
     let digits = digits.ok_or_else(|| malformed("server", name, accepted()))?;
     // A number that overflows the type is reported like one that is too large for the topology.

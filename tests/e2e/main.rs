@@ -69,6 +69,7 @@ mod recover;
 mod refused_calls;
 mod remedies;
 mod requests;
+mod resize;
 mod resp;
 mod restart;
 mod rolling;

@@ -7,8 +7,10 @@ mod launch;
 mod levels;
 mod processes;
 mod readiness;
+mod resize;
 mod restart;
 
 pub(crate) use processes::pids;
 pub use processes::{down, up};
+pub use resize::resize;
 pub use restart::restart;

@@ -123,8 +123,8 @@ impl Starting {
     }
 
     fn has_majority(&self, cluster: ShardId) -> bool {
-        let servers = self.roster.servers_of(cluster);
-        servers.filter(|server| self.running.contains(server)).count() >= self.roster.founding_majority()
+        let servers = self.roster.members_of(cluster);
+        servers.filter(|server| self.running.contains(server)).count() >= self.roster.majority_of(cluster)
     }
 
     /// Succeeds if all servers run and all clusters have leaders. Otherwise, the error describes
@@ -260,7 +260,7 @@ pub(super) fn running(data: &Path, roster: &Roster) -> VecMap<NodeId, Process> {
     running_among(data, roster.servers())
 }
 
-fn running_among(data: &Path, servers: impl Iterator<Item = NodeId>) -> VecMap<NodeId, Process> {
+pub(super) fn running_among(data: &Path, servers: impl Iterator<Item = NodeId>) -> VecMap<NodeId, Process> {
     let with_dir_id = |server| Some((file_id(&server_dir(data, server))?, server));
     let servers_by_dir: VecMap<(u64, u64), NodeId> = servers.filter_map(with_dir_id).collect();
     let server = |(process, dir): (Process, PathBuf)| {
@@ -317,14 +317,24 @@ fn servers_in(data: &Path) -> impl Iterator<Item = NodeId> {
 pub fn down(path: &Path, data: Option<PathBuf>) -> Result<String, CommandError> {
     let broken = config_file::load(path).err();
     let data = data_dir(path, data).map_err(|e| broken.clone().map_or(e, CommandError::usage))?;
-    let ending = running_among(&data, servers_in(&data));
     match broken {
-        Some(why) if ending.is_empty() => return Err(CommandError::usage(why)),
+        Some(why) if running_among(&data, servers_in(&data)).is_empty() => {
+            return Err(CommandError::usage(why));
+        }
         Some(why) => {
             print::note(format_args!("{why}; the servers cannot start again until that is corrected"))
         }
         None => {}
     }
+    Ok(match stop(&data, servers_in(&data))? {
+        1 => "1 server has stopped".to_string(),
+        count => format!("{count} servers have stopped"),
+    })
+}
+
+/// Stops those of `servers` that run, and returns their number.
+pub(super) fn stop(data: &Path, servers: impl Iterator<Item = NodeId>) -> Result<usize, CommandError> {
+    let ending = running_among(data, servers);
     for (server, process) in &ending {
         process.terminate().or_failure(format_args!("{server} cannot be told to stop"))?;
     }
@@ -332,17 +342,14 @@ pub fn down(path: &Path, data: Option<PathBuf>) -> Result<String, CommandError> 
     let begun = Instant::now();
     for (server, process) in ending {
         if !process.ends_within(START_STOP_TIMEOUT.saturating_sub(begun.elapsed())) {
-            let log = log_file(&data, server);
+            let log = log_file(data, server);
             let message =
                 format!("{server} has not ended after {START_STOP_TIMEOUT:?}; see {}", log.display());
             return Err(CommandError::failure(message));
         }
-        let _ = fs::remove_file(pid_file(&data, server));
+        let _ = fs::remove_file(pid_file(data, server));
     }
-    Ok(match count {
-        1 => "1 server has stopped".to_string(),
-        _ => format!("{count} servers have stopped"),
-    })
+    Ok(count)
 }
 
 #[cfg(test)]

@@ -248,12 +248,13 @@ impl Restart {
     fn await_next_to_stop(&self, cluster: ShardId) -> Result<Option<NodeId>, CommandError> {
         let roster = self.context.roster();
         let left: Vec<NodeId> = roster.servers_of(cluster).filter(|s| self.remaining.contains(s)).collect();
-        if left.is_empty() {
-            return Ok(None);
+        // No majority needs a server that has yet to join, or is leaving.
+        if left.iter().any(|server| !roster.is_member(*server)) || left.is_empty() {
+            return Ok(left.into_iter().find(|server| !roster.is_member(*server)));
         }
         self.waiter.until(self.timeout.min(SETTLE_TIMEOUT), || {
-            let reports = roster.servers_of(cluster).map(|server| (server, self.readiness(server))).collect();
-            order(&reports, &left, roster.founding_majority()).map(|order| order.first().copied())
+            let reports = roster.members_of(cluster).map(|server| (server, self.readiness(server))).collect();
+            order(&reports, &left, roster.majority_of(cluster)).map(|order| order.first().copied())
         })
     }
 

@@ -464,7 +464,9 @@ fn write_trace_page(runner: &mut Runner) -> String {
 
 /// Describes the new bank on which `set` begins.
 fn describe_new_bank(runner: &Runner, set: &Set) -> String {
-    let down = joined(runner.topology().roster().servers().filter(|server| !set.live.contains(server)));
+    let down = joined(
+        runner.servers.context().founding_clusters().servers().filter(|server| !set.live.contains(server)),
+    );
     let without = if down.is_empty() { down } else { format!(", and disconnects {down}") };
     fold(&stack([
         format!("The set begins on a new bank{without}."),

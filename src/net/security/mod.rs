@@ -41,6 +41,7 @@ use parking_lot::Mutex;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConnection, ServerConnection};
 
+use crate::base::config::Lineups;
 use crate::base::types::{NodeId, named_enum};
 
 use certificate::CertificateSubject;
@@ -93,6 +94,8 @@ pub struct Security {
     users: Reloaded<Users>,
     /// The users that are stored in the bank. They replace the users of the file.
     users_of_bank: Mutex<Option<Arc<Users>>>,
+    /// The lineups that say which servers have retired.
+    lineups: Mutex<Lineups>,
     is_user_unconfirmed: AtomicBool,
     failed_logins: AtomicU64,
     proxies: Proxies,
@@ -127,6 +130,7 @@ impl Security {
             credentials,
             users,
             users_of_bank: Mutex::new(None),
+            lineups: Mutex::default(),
             is_user_unconfirmed: AtomicBool::new(false),
             failed_logins: AtomicU64::new(0),
             proxies: Proxies::default(),
@@ -139,6 +143,15 @@ impl Security {
 
     pub(crate) fn proxies(&self) -> &Proxies {
         &self.proxies
+    }
+
+    /// Ends the trust in the certificates of all servers that `lineups` name as retired.
+    pub(crate) fn set_lineups(&self, lineups: Lineups) {
+        *self.lineups.lock() = lineups;
+    }
+
+    pub(crate) fn is_retired(&self, server: NodeId) -> bool {
+        self.lineups.lock().iter().any(|(_, lineup)| lineup.retired.contains(&server))
     }
 
     /// Returns the settings of the same bank for another of its servers or users.

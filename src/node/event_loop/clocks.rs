@@ -74,7 +74,7 @@ impl Clocks {
         let has_two_clocks = shard.wall_clocks(now).nth(1).is_some();
         let differences = ClockDifferences {
             within_cluster: has_two_clocks.then(|| shard.clock_difference(now)),
-            between_clusters: between_clusters(&shard.topology().roster(), shard.shard(), &clocks),
+            between_clusters: between_clusters(shard.roster(), shard.shard(), &clocks),
         };
 
         let duration = shard.timeouts().election() * PERSISTENCE;

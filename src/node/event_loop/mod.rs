@@ -111,6 +111,7 @@ use preferred_leaders::LeaderPreference;
 use reachability::UnreachableReports;
 use rejoining::Rejoining;
 use round_trips::RoundTrips;
+pub(crate) use servers::RETIRED_LINGER;
 use settings::{OtherOffsets, OtherTimeouts};
 pub use state::NodeState;
 pub(crate) use state::{StateReadError, StateReader};
@@ -260,6 +261,8 @@ struct OperatorRequests {
     new_direction: Option<Input>,
     latest_config: Option<Arc<ConfigState>>,
     shutdown: Option<ShutdownState>,
+    /// The time at which this server learned that it has left the bank.
+    retired_since: Option<Time>,
     pending: PendingCommands,
     audits: Audits,
     backups: BackupWatch,
@@ -361,6 +364,9 @@ impl<D: SharedDisk> Node<D> {
         let data = directories.data.clone().unwrap_or_default();
         let cold = Volume::of(wal.disk(), data, wal.identity(), directories.cold).map(Arc::new);
         let (journal, workers) = journal::open(wal.disk(), shard, cold.as_ref())?;
+        if let Some(security) = context.security() {
+            security.set_lineups(shard.roster().lineups().clone());
+        }
         let mut conns = Conns::new(context, registry.try_clone()?, waker, FIRST_CONN);
         conns.owner = Some(me);
         let gateway_conns = conns.sibling(GATEWAY_FIRST_CONN)?;
@@ -403,6 +409,7 @@ impl<D: SharedDisk> Node<D> {
             new_direction: None,
             latest_config: None,
             shutdown: None,
+            retired_since: None,
             pending: PendingCommands::default(),
             audits,
             backups,
@@ -473,6 +480,7 @@ impl<D: SharedDisk> Node<D> {
             self.serve_clients(state, now, received, inputs);
             self.turn(state, now, inputs)?;
             self.follow_roster(state, now, inputs);
+            self.stop_if_retired(state, now, inputs);
         }
         // 3. Publish the status, and send the remaining replies.
         let sync = self.publisher.turn().commits.last().copied();
@@ -809,6 +817,9 @@ impl<D: SharedDisk> Node<D> {
             }
             Received::Peer(message) => {
                 let ConnectionRole::Peer(from) = role else { return };
+                if state.shard.roster().is_retired(from) {
+                    return;
+                }
                 self.admission.handshake.record_message(from, now);
                 if let Some(decided) = message.as_paxos().and_then(Message::decided) {
                     self.publisher.record_decided(decided);

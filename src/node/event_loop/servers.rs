@@ -5,15 +5,22 @@
 //! gateway, and to everybody who has dialled this server. So news spreads against the direction in
 //! which connections are opened, and only from servers that have proved their names.
 
+use std::time::Duration;
+
 use crate::base::config::Stage;
 use crate::base::types::Time;
 use crate::coordinator;
 use crate::net::context::Context;
 use crate::node::event_loop::findings::Probes;
+use crate::node::event_loop::round_trips::RoundTrips;
 use crate::node::event_loop::state::NodeState;
 use crate::node::event_loop::{FIRST_PROBE, Node};
 use crate::shard::Input;
 use crate::wal::SharedDisk;
+
+/// The time for which a retired server still names its successors. A small cluster changes within
+/// milliseconds, and a followed backup may know no other server.
+pub(crate) const RETIRED_LINGER: Duration = Duration::from_secs(1);
 
 impl<D: SharedDisk> Node<D> {
     /// Acts on the lineups that the core has learned in the last turn.
@@ -31,14 +38,24 @@ impl<D: SharedDisk> Node<D> {
         self.use_servers(state, now, context, inputs);
 
         self.conns.announce_lineups();
+        if let Some(security) = self.conns.context.security() {
+            security.set_lineups(lineups.clone());
+        }
         self.gateway.receive(now, coordinator::Input::Lineups(lineups));
+        self.reports.round_trips = RoundTrips::default();
         self.peers = state.shard.roster().peers_of(self.me).collect();
         if let Some(users) = &mut self.users {
             users.follow_roster(&state.shard);
         }
         self.inspection.due = now;
+    }
 
-        if state.shard.roster().is_retired(self.me) && self.operator.shutdown.is_none() {
+    /// Stops this server a moment after it has learned that it is retired.
+    pub(super) fn stop_if_retired(&mut self, state: &mut NodeState<D>, now: Time, inputs: &mut Vec<Input>) {
+        if self.operator.shutdown.is_some() || !state.shard.roster().is_retired(self.me) {
+            return;
+        }
+        if *self.operator.retired_since.get_or_insert(now) + RETIRED_LINGER <= now {
             log::warn!("{} has left the bank, and stops; its directory is no longer needed", self.me);
             self.begin_shutdown(state, now, inputs);
         }

@@ -104,7 +104,7 @@ mod tests {
     fn leader_in_verdict(leader: &Status) -> Option<NodeId> {
         let followers = [2, 3].map(|server| status(server, ServerRole::Follower));
         let answers = followers.iter().chain([leader]).map(|status| (status.server, status)).collect();
-        ClusterHealth::new(ShardId(1), &Topology::default(), &answers).leader
+        ClusterHealth::new(ShardId(1), &Topology::default(), &Topology::default().roster(), &answers).leader
     }
 
     #[test]

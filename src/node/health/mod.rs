@@ -16,6 +16,7 @@ use std::collections::BTreeSet;
 
 use crate::bank::named::SplitStatus;
 use crate::base::config::{Cut, Topology};
+use crate::base::config::{Lineup, Roster, Stage};
 use crate::base::types::{NodeId, ShardId};
 use crate::base::vec_map::VecMap;
 use crate::node::health::leadership::{leader_among, leads};
@@ -66,16 +67,24 @@ pub(crate) struct ClusterHealth {
     /// from a comparison of their states.
     pub findings: Vec<(NodeId, Finding)>,
     has_majority: bool,
+    /// The state of the change of its servers, if one is in progress.
+    change: Option<String>,
     /// The highest level of the rules by which a connected server applies its log.
     pub level: u32,
 }
 
 impl ClusterHealth {
-    pub(crate) fn new(shard: ShardId, topology: &Topology, answers: &StatusByServer<'_>) -> ClusterHealth {
+    pub(crate) fn new(
+        shard: ShardId,
+        topology: &Topology,
+        roster: &Roster,
+        answers: &StatusByServer<'_>,
+    ) -> ClusterHealth {
         let mut down = Vec::new();
         let mut disconnected = Vec::new();
         let mut connected = Vec::new();
-        for server in topology.roster().servers_of(shard) {
+        // M4: nothing depends on a server that has yet to join, or is leaving.
+        for server in roster.members_of(shard) {
             match answers.get(&server).filter(|status| status.stopped.is_none()) {
                 None => down.push(server),
                 Some(status) if status.failed => disconnected.push(server),
@@ -94,7 +103,7 @@ impl ClusterHealth {
             let all = reported.cloned().chain(digest_mismatch(status, &connected));
             findings.extend(all.map(|finding| (status.server, finding)));
         }
-        let cuts = known_cuts(topology, answers);
+        let cuts = known_cuts(roster, answers);
         // Check this only if there is a leader. Without one, all servers may still have to apply
         // the cut.
         if let Some(cut) = cuts.iter().find(|cut| leader.is_some() && misses_cut(shard, cut, &connected)) {
@@ -107,7 +116,7 @@ impl ClusterHealth {
             shard.0 <= topology.clusters || shard.0 <= joined_clusters(answers.values().copied());
         // G12: what is left of a child without buckets only keeps it from being founded again.
         let has_remains = connected.iter().any(|status| status.applied.0 > 0);
-        if has_remains && is_before_its_cut(shard, topology, answers) {
+        if has_remains && is_before_its_cut(shard, topology, roster, answers) {
             for (_, finding) in
                 findings.iter_mut().filter(|(_, finding)| finding.is(FindingKind::ShardFromThePast))
             {
@@ -118,6 +127,10 @@ impl ClusterHealth {
         }
         let stops_a_copy = [FindingKind::CopyFailed, FindingKind::DiskFull, FindingKind::ColdUnavailable];
         findings.retain(|(_, finding)| has_joined || stops_a_copy.iter().any(|kind| finding.is(*kind)));
+        let changing = roster.lineups().get(shard).filter(|lineup| lineup.stage() != Stage::Settled);
+        let change = changing.map(|lineup| {
+            format!("{}; {}", describe_change(shard, lineup), describe_copies(lineup, answers))
+        });
         ClusterHealth {
             ledger: newest.and_then(|status| status.ledger),
             split: newest.and_then(|status| Some(status.growth.as_ref()?.split.clone())),
@@ -132,7 +145,8 @@ impl ClusterHealth {
             disconnected,
             unready,
             findings,
-            has_majority: connected.len() >= topology.roster().founding_majority(),
+            has_majority: connected.len() >= roster.majority_of(shard),
+            change,
             level: connected.iter().map(|status| status.level).max().unwrap_or(0),
         }
     }
@@ -164,6 +178,13 @@ impl ClusterHealth {
     fn awaits_buckets(&self) -> bool {
         self.has_been_given_buckets
             && self.split.as_ref().is_some_and(|own| own.map.buckets(self.shard).is_empty())
+    }
+
+    /// Whether the cluster is the child of a split that has begun, and is not complete.
+    pub(crate) fn is_splitting(&self) -> bool {
+        self.split.as_ref().is_some_and(|own| {
+            own.map.buckets(self.shard).is_empty() && (own.copy.is_some() || self.has_joined)
+        })
     }
 
     /// Whether the cluster serves its account names, no server reports a fault, and, if the cluster
@@ -217,11 +238,11 @@ pub(crate) fn lag_of(status: &Status, cluster: &[&Status]) -> u64 {
 
 /// Returns the cuts in the states of all servers that own account names and do not report
 /// themselves as stale.
-fn known_cuts(topology: &Topology, answers: &StatusByServer<'_>) -> BTreeSet<Cut> {
+fn known_cuts(roster: &Roster, answers: &StatusByServer<'_>) -> BTreeSet<Cut> {
     let mut cuts = BTreeSet::new();
     for (server, status) in answers {
         let Some(growth) = &status.growth else { continue };
-        let owns_names = !growth.split.map.buckets(topology.roster().shard_of(*server)).is_empty();
+        let owns_names = !growth.split.map.buckets(roster.shard_of(*server)).is_empty();
         if owns_names && !status.findings.iter().any(Finding::is_about_stale_data) {
             cuts.extend(growth.split.map.cuts());
         }
@@ -231,9 +252,14 @@ fn known_cuts(topology: &Topology, answers: &StatusByServer<'_>) -> BTreeSet<Cut
 
 /// Whether `shard` is an added one, to which no shard has given buckets. That is certain only if
 /// every earlier cluster has a leader.
-pub(crate) fn is_before_its_cut(shard: ShardId, topology: &Topology, answers: &StatusByServer<'_>) -> bool {
+pub(crate) fn is_before_its_cut(
+    shard: ShardId,
+    topology: &Topology,
+    roster: &Roster,
+    answers: &StatusByServer<'_>,
+) -> bool {
     let is_leading = |server| answers.get(&server).is_some_and(|status| leads(status, status.uptime));
-    let has_leader = |earlier| topology.roster().servers_of(earlier).any(is_leading);
+    let has_leader = |earlier| roster.members_of(earlier).any(is_leading);
     let mut growths = answers.values().flat_map(|status| &status.growth);
     shard.0 > topology.clusters
         && (1..shard.0).map(ShardId).all(has_leader)
@@ -302,9 +328,38 @@ pub(crate) fn finding_lines(clusters: &[ClusterHealth]) -> Vec<(Severity, String
     lines
 }
 
-/// Returns a line about each added cluster that has no accounts yet, except those whose fault a
-/// finding reports.
+/// Says which servers join and leave in the change that `lineup` has begun.
+pub(crate) fn describe_change(shard: ShardId, lineup: &Lineup) -> String {
+    let [joining, leaving] =
+        [&lineup.joining, &lineup.leaving].map(|servers| Vec::from_iter(servers.iter().copied()));
+    let name = format!("C{}", shard.0);
+    if leaving.is_empty() {
+        format!("{} {name}", servers_are(&joining, "joining"))
+    } else if joining.is_empty() {
+        format!("{} {name}", servers_are(&leaving, "leaving"))
+    } else {
+        format!("{} {} in {name}", servers_are(&joining, "replacing"), list(&leaving))
+    }
+}
+
+/// Says what the next step of the change in `lineup` waits for.
+pub(crate) fn describe_copies(lineup: &Lineup, answers: &StatusByServer<'_>) -> String {
+    let lacks = |server: NodeId| match answers.get(&server) {
+        None => Some(format!("{server} is down")),
+        Some(status) if status.lineup.has_whole_copy => None,
+        Some(status) => Some(format!("{server} has copied {} %", status.copied_percent())),
+    };
+    let lacking = Vec::from_iter(lineup.future_members().into_iter().filter_map(lacks));
+    if lacking.is_empty() { "the leader is about to take the next step".into() } else { lacking.join(", ") }
+}
+
+/// Returns a line about each change of servers, and about each added cluster that has no accounts
+/// yet, except those whose fault a finding reports.
 pub(crate) fn growth_lines(clusters: &[ClusterHealth]) -> impl Iterator<Item = String> {
+    clusters.iter().filter_map(|cluster| cluster.change.clone()).chain(split_lines(clusters))
+}
+
+fn split_lines(clusters: &[ClusterHealth]) -> impl Iterator<Item = String> {
     clusters.iter().filter_map(|cluster| {
         let child = cluster.shard.0;
         if !cluster.has_joined

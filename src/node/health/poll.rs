@@ -44,7 +44,19 @@ pub(crate) fn poll_while_settling<T>(mut look: impl FnMut() -> (T, BankHealth)) 
 
 /// Queries all servers. Returns their statuses, and the health that follows from them.
 pub(crate) fn look(context: &Context) -> (VecMap<NodeId, StatusResult>, BankHealth) {
-    let statuses = ask_all(context);
+    judge(context, ask_all(context))
+}
+
+/// Like [`look`], after `context` has [learned](learn_servers) the changes of servers.
+pub(crate) fn learn_and_look(context: &mut Context) -> (VecMap<NodeId, StatusResult>, BankHealth) {
+    let statuses = learn_servers(context);
+    judge(context, statuses)
+}
+
+fn judge(
+    context: &Context,
+    statuses: VecMap<NodeId, StatusResult>,
+) -> (VecMap<NodeId, StatusResult>, BankHealth) {
     let answers = statuses.iter().filter_map(|(server, status)| Some((*server, status.as_ref().ok()?)));
     let health = BankHealth::new(context.topology, context.roster(), &answers.collect());
     (statuses, health)
@@ -140,7 +152,9 @@ fn ask_with_lag(context: &Context, server: NodeId, timeout: Duration) -> StatusR
     let begun = Instant::now();
     let mut status = ask_one(context, server, timeout)?;
 
-    let leader = status.leader.filter(|leader| *leader != server && begun.elapsed() > SLOW_ANSWER);
+    let leader = status.leader.filter(|leader| {
+        *leader != server && context.addresses.contains_key(leader) && begun.elapsed() > SLOW_ANSWER
+    });
     if let Some(Ok(leader)) = leader.map(|leader| ask_one(context, leader, STATUS_TIMEOUT)) {
         status.lag = status.lag.max(leader.decided.0.saturating_sub(status.applied.0));
     }

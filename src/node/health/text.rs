@@ -27,7 +27,8 @@ fn complaint(cluster: &ClusterHealth) -> Option<String> {
 
 impl BankHealth {
     pub(crate) fn new(topology: Topology, roster: Roster, answers: &StatusByServer<'_>) -> BankHealth {
-        let clusters = roster.shards().map(|shard| ClusterHealth::new(shard, &topology, answers)).collect();
+        let clusters =
+            roster.shards().map(|shard| ClusterHealth::new(shard, &topology, &roster, answers)).collect();
         BankHealth { topology, clusters, outdated_file: outdated_file(&roster, answers.values().copied()) }
     }
 

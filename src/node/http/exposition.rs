@@ -33,6 +33,7 @@ use crate::support::metrics::Durations;
 use crate::support::usage;
 use crate::transport::admin::findings::{Finding, FindingKind};
 use crate::transport::admin::growth::share;
+use crate::transport::admin::status::Seat;
 use crate::transport::admin::status::{LedgerStatus, ServerRole, Status};
 
 /// The inputs of the metrics that are not part of the status.
@@ -52,7 +53,8 @@ pub(super) struct MetricsContext {
 }
 
 /// Renders the metrics page. `uptime` is the current uptime of the process.
-pub(super) fn page(status: Status, uptime: Duration, context: MetricsContext) -> String {
+pub(super) fn page(status: Status, uptime: Duration, mut context: MetricsContext) -> String {
+    context.roster.learn(&status.lineup.known);
     let shard = context.roster.shard_of(status.server);
     let started = context.started;
     let labels = [("server", status.server.to_string()), ("shard", shard.to_string())];
@@ -174,6 +176,21 @@ impl ServerCollector {
             "role",
             ServerRole::ALL
                 .map(|role| (role_name(role), ConstGauge::new(u64::from(role == self.status.role)))),
+        )?;
+        page.labelled(
+            "seat",
+            "1 for the place of this server in its cluster; only members count towards majorities",
+            "seat",
+            Seat::ALL.map(|seat| (seat.name(), ConstGauge::new(u64::from(seat == self.status.seat())))),
+        )?;
+        let roster = &self.context.roster;
+        let members = roster.size_of(roster.shard_of(self.status.server)) as u64;
+        page.gauge("cluster_members", "Servers of this cluster that count towards majorities", members)?;
+        let copied = if self.status.seat() == Seat::Joining { self.status.copied_percent() } else { 100 };
+        page.gauge(
+            "copied_ratio",
+            "The share of its shard that a joining server has copied, or else 1",
+            copied as f64 / 100.0,
         )?;
         page.gauge(
             "leads",

@@ -21,6 +21,7 @@ use crate::node::http::readyz::{FAILED, LEADS, LEARNER, REPAIRING};
 use crate::transport::admin::config_changes::SharedConfigState;
 use crate::transport::admin::findings::{Finding, FindingKind};
 use crate::transport::admin::growth::share;
+use crate::transport::admin::status::Seat;
 use crate::transport::admin::status::{LedgerStatus, Pace, ServerRole, Status, awaited_servers_message};
 use crate::transport::connections::Context;
 use crate::transport::connections::login::Login;
@@ -252,6 +253,8 @@ pub(crate) fn describe(status: &Status, shard: ShardId, now: Duration) -> Value 
         "stopped": status.stopped,
         "failed": status.failed,
         "role": role_name(status.role),
+        "seat": status.seat().name(),
+        "copied_percent": (status.seat() == Seat::Joining).then(|| status.copied_percent()),
         "ballot": status.ballot.to_string(),
         "leader": status.leader.map(|leader| leader.to_string()),
         "decided": status.decided.0,

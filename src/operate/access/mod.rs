@@ -196,13 +196,14 @@ fn certify_servers(bank: &SecuredBank, servers: &[NodeId]) -> Result<(), Command
     let _lock = bank.lock()?;
     let authority = bank.authority()?;
     let users = Users::default();
-    // Host names that S1 shares with all its peers, such as that of a load balancer, apply to the
-    // new servers too.
+    // Host names that the first server shares with all its peers, such as that of a load balancer,
+    // apply to the new servers too.
     let context = &bank.config.context;
     let names = |server| bank.certificate(&CertificateSubject::Server(server)).map(|found| found.hosts);
-    let configured = hosts(context, NodeId(1));
-    let of_peers: Vec<Vec<String>> = context.roster().peers_of(NodeId(1)).filter_map(names).collect();
-    let mut shared = names(NodeId(1)).unwrap_or_default();
+    let first = context.roster().servers().next().expect("a bank has servers");
+    let configured = hosts(context, first);
+    let of_peers: Vec<Vec<String>> = context.roster().peers_of(first).filter_map(names).collect();
+    let mut shared = names(first).unwrap_or_default();
     shared.retain(|name| !configured.contains(name) && of_peers.iter().all(|names| names.contains(name)));
     for server in servers {
         bank.issue(&authority, CertificateSubject::Server(*server), &users, &shared)?;

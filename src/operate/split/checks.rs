@@ -3,7 +3,9 @@
 use std::time::{Duration, Instant};
 
 use super::{POLL_INTERVAL, SplitArgs};
+use crate::base::config::Stage;
 use crate::base::types::{NodeId, ShardId, Slot};
+use crate::node::health::describe_change;
 use crate::node::health::{ClusterHealth, StatusByServer, is_before_its_cut, list, poll, servers_are};
 use crate::operate::configuration::{advise_start, argument};
 use crate::operate::found::found_shards;
@@ -71,6 +73,11 @@ pub(super) fn await_servers(args: &SplitArgs, context: &Context) -> Result<Vec<S
         {
             return Err(CommandError::failure(why));
         }
+        let mut lineups = context.lineups.iter();
+        if let Some((shard, lineup)) = lineups.find(|(_, lineup)| lineup.stage() != Stage::Settled) {
+            let change = describe_change(shard, lineup);
+            return Err(CommandError::failure(format!("{change}; split when that change is complete")));
+        }
         if needs_founding(args.child, context, &statuses) {
             found_shards(context, &[args.child], args.timeout)?;
             begun = Instant::now();
@@ -104,7 +111,7 @@ fn needs_founding(child: ShardId, context: &Context, statuses: &[Status]) -> boo
 
     servers().all(|status| status.is_some_and(|status| status.decided == Slot::ZERO))
         && servers().flatten().any(waits)
-        && is_before_its_cut(child, &context.topology, &answers)
+        && is_before_its_cut(child, &context.topology, &context.roster(), &answers)
 }
 
 /// Returns an error message if some servers do not list the child, because they would stop when it
@@ -128,7 +135,7 @@ fn outdated_servers(args: &SplitArgs, statuses: &[Status]) -> Option<String> {
 fn unready_cluster(args: &SplitArgs, context: &Context, statuses: &[Status]) -> Option<String> {
     let answers: StatusByServer<'_> = statuses.iter().map(|status| (status.server, status)).collect();
     (1..=args.child.0).map(ShardId).find_map(|shard| {
-        let health = ClusterHealth::new(shard, &context.topology, &answers);
+        let health = ClusterHealth::new(shard, &context.topology, &context.roster(), &answers);
         if let Some(what) = health.unreadiness() && (!health.works() || !health.has_joined) {
             return Some(format!("{what}; a split needs a leader in every cluster, and all servers of the new one"));
         }

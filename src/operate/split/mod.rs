@@ -58,7 +58,7 @@ pub struct SplitArgs {
 /// The bank is not ready for the split, the user declines or interrupts, or the split makes no
 /// progress.
 pub fn split(args: &SplitArgs) -> Result<String, CommandError> {
-    let context = &configuration::load(&args.config)?.context;
+    let context = &configuration::load_current(&args.config)?.context;
     checks::check_clusters(args, context)?;
     let statuses = checks::await_servers(args, context)?;
     let mut leaders = Leaders::new(context, args.child);

@@ -127,6 +127,54 @@ pub struct LineupStatus {
     pub snapshot: Option<(u64, u64)>,
 }
 
+named_enum! {
+    /// The place of a server in its cluster. Only members count towards majorities (M1).
+    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    pub(crate) enum Seat {
+        Member => "member",
+        Joining => "joining",
+        Leaving => "leaving",
+    }
+}
+
+impl Status {
+    pub(crate) fn seat(&self) -> Seat {
+        let mut lineups = self.lineup.known.iter().map(|(_, lineup)| lineup);
+        match lineups.find(|lineup| lineup.has_had(self.server)) {
+            Some(lineup) if lineup.joining.contains(&self.server) => Seat::Joining,
+            Some(lineup) if !lineup.members.contains(&self.server) => Seat::Leaving,
+            _ => Seat::Member,
+        }
+    }
+
+    /// How much of its shard this server has copied. The state and the journal count half each.
+    pub(crate) fn copied_percent(&self) -> u64 {
+        if self.lineup.has_whole_copy {
+            return 100;
+        }
+
+        let half = |part: u64, whole: u64| (50 * part).checked_div(whole);
+        let journal = self.ledger.map(|ledger| ledger.journal).unwrap_or_default();
+        let percent = match self.lineup.snapshot {
+            Some((received, total)) => half(received, total).unwrap_or(0),
+            None if self.applied == Slot::ZERO => 0,
+            None => {
+                let of_journal = half(journal.length.saturating_sub(journal.lacking), journal.length);
+                half(self.applied.0, self.applied.0 + self.lag).unwrap_or(0) + of_journal.unwrap_or(50)
+            }
+        };
+        percent.min(99)
+    }
+
+    /// A measure of this server's copy that changes while it receives anything.
+    pub(crate) fn copied_bytes(&self) -> u64 {
+        let journal = self.ledger.map(|ledger| ledger.journal).unwrap_or_default();
+        self.lineup.snapshot.map_or(0, |(received, _)| received)
+            + journal.length.saturating_sub(journal.lacking)
+            + self.log_bytes
+    }
+}
+
 impl LineupStatus {
     pub(crate) fn of(shard: &Shard) -> LineupStatus {
         let known = shard.roster().lineups().clone();

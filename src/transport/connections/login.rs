@@ -27,6 +27,8 @@ pub(crate) enum LoginError {
     EarlierUser(Arc<str>),
     #[error("its certificate is revoked; `bank cert renew {0}` makes a new one")]
     Revoked(CertificateSubject),
+    #[error("its certificate is that of {0}, which has left the bank; switch that server off")]
+    Retired(NodeId),
     #[error("the rights of its user have changed; connect again")]
     Outdated,
     // Redis clients recognise these words.
@@ -81,6 +83,9 @@ impl Login {
     ) -> Result<Login, LoginError> {
         let Some(security) = security else { return Ok(Login::Open) };
         match certificate.map(|presented| (&presented.subject, presented)) {
+            Some((CertificateSubject::Server(server), _)) if security.is_retired(*server) => {
+                Err(LoginError::Retired(*server))
+            }
             Some((CertificateSubject::Server(server), presented)) => {
                 if let Ok(users) = security.users() {
                     check_revoked(presented, &users)?;
@@ -274,14 +279,22 @@ impl Conns {
     /// Makes the next flush close the connections whose certificates were revoked since they logged
     /// in, and those of users whose rights have changed.
     pub(crate) fn end_outdated_logins(&mut self) {
-        let Some(users) = self.security.as_ref().and_then(|security| security.users().ok()) else { return };
+        let Some(security) = &self.security else { return };
+        let users = security.users().ok();
         let fault = |conn: &Conn| {
             let login = conn.login.as_ref().filter(|login| **login != Login::Open)?;
+            if let Login::Server(server) = *login
+                && security.is_retired(server)
+            {
+                return Some(LoginError::Retired(server));
+            }
+
+            let users = users.as_ref()?;
             let revoked = conn
                 .connection
                 .peer_certificate()
-                .and_then(|presented| check_revoked(presented, &users).err());
-            revoked.or_else(|| login.is_outdated(&users).then_some(LoginError::Outdated))
+                .and_then(|presented| check_revoked(presented, users).err());
+            revoked.or_else(|| login.is_outdated(users).then_some(LoginError::Outdated))
         };
         for (token, conn) in &self.conns {
             if let Some(why) = fault(conn) {

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use shardpaxosbank::config::Lineups;
 use shardpaxosbank::internal::admin::command::{AdminCommand, AdminReport};
 use shardpaxosbank::internal::admin::connection;
 use shardpaxosbank::internal::admin::findings::FindingKind;
@@ -31,6 +32,8 @@ pub struct State {
     pub named: BTreeMap<Account, NamedFunds>,
     /// The stream of named accounts, read again from its beginning.
     pub stream: Vec<Streamed>,
+    /// The clusters whose servers have changed.
+    pub lineups: Lineups,
     pub replicas: Vec<Replica>,
     /// The replies to `TXN`, by id.
     pub found: BTreeMap<String, String>,
@@ -85,17 +88,19 @@ impl State {
         let topology = context.topology;
         let ask =
             |server, requests: Vec<String>| retry(patience, || ask(context, server, &requests, patience));
-        let mut state = State::default();
+        let founders = context.founding_clusters();
+        let first = founders.servers().next().expect("a bank has servers");
+        let mut state = State { lineups: context.lineups.clone(), ..State::default() };
         let accounts = 1..=topology.accounts;
         let requests = accounts.clone().map(|account| format!("BALANCE {account} FULL")).collect();
-        for (account, reply) in accounts.zip(ask(NodeId(1), requests)?) {
+        for (account, reply) in accounts.zip(ask(first, requests)?) {
             let (available, reserved) = reply.split_once(' ').unwrap_or((&reply, ""));
             state
                 .funds
                 .insert(account, Funds { available: integer(available)?, reserved: integer(reserved)? });
         }
         let named = named_accounts(records);
-        let replies = ask(NodeId(1), named.iter().map(|account| format!("ACCOUNT {account}")).collect())?;
+        let replies = ask(first, named.iter().map(|account| format!("ACCOUNT {account}")).collect())?;
         for (account, reply) in named.into_iter().zip(replies) {
             let funds = NamedFunds::parse(&reply).ok_or_else(|| format!("{reply:?} describes no account"))?;
             state.named.insert(account, funds);
@@ -112,14 +117,14 @@ impl State {
             });
             state.replicas.extend(replicas.into_iter().collect::<Result<Vec<_>, _>>()?);
         }
-        for server in topology.roster().servers() {
-            let accounts = topology.placement().first_accounts(topology.roster().shard_of(server));
+        for server in founders.servers() {
+            let accounts = topology.placement().first_accounts(founders.shard_of(server));
             let requests = accounts.clone().map(|account| format!("BALANCE {account} LOCAL")).collect();
             for (account, reply) in accounts.zip(ask(server, requests)?) {
                 state.local.insert((account, server), integer(&reply)?);
             }
         }
-        let servers: Vec<NodeId> = topology.roster().servers().collect();
+        let servers: Vec<NodeId> = founders.servers().collect();
         for (record, server) in records.iter().zip(servers.iter().cycle()) {
             let ids = record.entries.iter().rev().filter_map(|entry| match &entry.identity {
                 Identity::Id(id) => Some(id.clone()),

@@ -34,7 +34,7 @@ pub fn judge(topology: &Topology, records: &[Record], state: &State) -> Vec<Stri
         answers,
         ledger.check_history(),
         ledger.check_funds(state),
-        check_replicas(topology, &state.replicas),
+        check_replicas(topology, state),
         check_lookups(records, &state.found),
         state.logs.as_ref().map_or(Vec::new(), |logs| ledger.check_logs(logs)),
     ];
@@ -188,7 +188,7 @@ impl<'a> Ledger<'a> {
                         "account {account} has {found:?}, and the answers add up to {funds:?}"
                     ));
                 }
-                for server in self.topology.roster().servers_of(shard) {
+                for server in self.topology.roster().with_lineups(state.lineups.clone()).servers_of(shard) {
                     let local = state.local.get(&(account, server));
                     if local != Some(&funds.available) {
                         faults.push(format!(
@@ -241,8 +241,10 @@ impl<'a> Ledger<'a> {
     }
 }
 
-fn check_replicas(topology: &Topology, replicas: &[Replica]) -> Vec<String> {
-    let clusters = replicas.chunks(topology.roster().founding_size()).map(check_agreement);
+fn check_replicas(topology: &Topology, State { lineups, replicas, .. }: &State) -> Vec<String> {
+    let roster = topology.roster().with_lineups(lineups.clone());
+    let clusters =
+        replicas.chunk_by(|one, next| roster.same_cluster(one.server, next.server)).map(check_agreement);
     replicas.iter().map(check_level).chain(clusters).filter_map(Result::err).collect()
 }
 

@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use super::vocabulary::{APPLY, SAVE, Spec, Takes, UNDO};
 use super::{PromptCommand, PromptError};
 use crate::base::config::{Roster, Topology};
-use crate::base::types::{AccountId, NodeId, Transfer};
+use crate::base::types::{AccountId, NodeId, ShardId, Transfer};
 use crate::set_file::{SetCommand, cell};
 
 /// The maximum number of accounts in one command.
@@ -112,12 +112,15 @@ pub(crate) fn has_named_account(spec: &Spec, argument: &str) -> bool {
 /// Parses a list of servers. Each item is a server, a cluster, a shard, or `all`.
 pub(crate) fn servers(spec: &Spec, argument: &str, roster: &Roster) -> Result<Vec<NodeId>, PromptError> {
     let number = |server: NodeId| u64::from(server.0);
+    let cluster = |text: &str| {
+        let digits = text.strip_prefix(['c', 'd'])?;
+        roster.shards().find(|shard| digits.parse() == Ok(shard.0))
+    };
     let one = |text: &str| {
         if matches!(text, "all" | "*") {
-            return Some((1, roster.server_count() as u64));
+            return Some((1, number(roster.last_server())));
         }
-        if let Some(digits) = text.strip_prefix(['c', 'd']) {
-            let shard = roster.shards().find(|shard| digits.parse() == Ok(shard.0))?;
+        if let Some(shard) = cluster(text) {
             return Some((
                 number(roster.servers_of(shard).next()?),
                 number(roster.servers_of(shard).last()?),
@@ -127,18 +130,37 @@ pub(crate) fn servers(spec: &Spec, argument: &str, roster: &Roster) -> Result<Ve
         Some((number(server), number(server)))
     };
     let wrong = |text: &str| {
-        let servers = roster.server_count();
+        let servers = roster.last_server().0;
         let clusters = roster.clusters();
         unexpected(format!("S is a server, S1 to S{servers}, a cluster, C1 to C{clusters}, or `all`"), text)
     };
     let items = items(argument, &["s", "n", "c", "d"]);
     let read = |item: &String| range(&item.to_lowercase(), one).ok_or_else(|| wrong(item));
-    let ranges: Vec<(u64, u64)> =
-        items.iter().filter(|item| !spec.is_called(item)).map(read).collect::<Result<_, _>>()?;
-    if ranges.is_empty() {
+
+    let mut servers = Vec::new();
+    for item in items.iter().filter(|item| !spec.is_called(item)) {
+        // After a change, the numbers of a cluster have gaps, with servers of others in them.
+        let clusters =
+            range(&item.to_lowercase(), |text| cluster(text).map(|shard| (shard.0.into(), shard.0.into())));
+        let named = match clusters {
+            Some((first, last)) => {
+                Vec::from_iter((first..=last).flat_map(|n| roster.servers_of(ShardId(n as u16))))
+            }
+            None => expand(vec![read(item)?])
+                .map(|n| NodeId(n as u16))
+                .filter(|one| roster.has_server(*one))
+                .collect(),
+        };
+        for server in named {
+            if !servers.contains(&server) {
+                servers.push(server);
+            }
+        }
+    }
+    if servers.is_empty() {
         return Err(wrong(argument));
     }
-    Ok(expand(ranges).map(|number| NodeId(number as u16)).collect())
+    Ok(servers)
 }
 
 /// Removes `option` from `argument`. Returns the remaining text, and whether the option was

@@ -19,6 +19,7 @@ use super::ask::{ConsoleResult, PollAnswers, describe_failure, look_up};
 use super::books::LedgerLookup;
 use super::time_series::{Seconds, TimeSeries};
 use super::{ConsoleSearch, SearchTarget, overview};
+use crate::base::config::Lineups;
 use crate::base::types::{AccountId, NodeId, ShardId, Transfer, TxnId};
 use crate::base::vec_map::VecMap;
 use crate::ledger::Scope;
@@ -264,14 +265,27 @@ impl GathererLoop {
                     self.total_accounts = self.total_accounts.max(accounts);
                     self.visit(&search, &login);
                 }
-                Ok(GathererEvent::Answered(server, answers)) => self.handle_poll_result(server, answers),
+                Ok(GathererEvent::Answered(server, answers)) => {
+                    self.handle_poll_result(server, answers);
+                    let status = self.servers.get(&server).and_then(KnownServer::status);
+                    self.learn(&status.map(|status| status.lineup.known.clone()).unwrap_or_default());
+                }
                 Ok(GathererEvent::Found(key, found)) => self.handle_lookup_result(key, found),
                 Ok(GathererEvent::Configured(config)) if config.addresses != self.context.addresses => {
-                    Arc::make_mut(&mut self.context).addresses.clone_from(&config.addresses);
+                    self.learn(&config.lineups);
+                    Arc::make_mut(&mut self.context).prefer_addresses(&config.addresses);
                 }
                 Ok(GathererEvent::End) | Err(RecvTimeoutError::Disconnected) => return,
                 Ok(GathererEvent::Configured(_)) | Err(RecvTimeoutError::Timeout) => {}
             }
+        }
+    }
+
+    /// Takes the changes of servers that are news, and forgets the servers that have retired.
+    fn learn(&mut self, lineups: &Lineups) {
+        if !lineups.is_empty() {
+            Arc::make_mut(&mut self.context).learn(lineups);
+            self.servers.retain(|server, _| self.context.addresses.contains_key(server));
         }
     }
 
@@ -312,7 +326,7 @@ impl GathererLoop {
         self.accounts.retain(|_, until| now < *until);
         self.lookups.retain(|_, lookup| lookup.is_running || now < lookup.wanted_until);
         self.look_up(now);
-        let topology = self.context.topology;
+        let roster = self.context.roster();
         let map = self.context.account_map();
         let searched = self.accounts.keys().filter_map(|account| map.home_of(*account));
         let mut shards: Vec<ShardId> = self.shown.iter().copied().chain(searched).collect();
@@ -321,7 +335,7 @@ impl GathererLoop {
         for shard in shards {
             let of_shard = |account: &&AccountId| map.home_of(**account) == Some(shard);
             let accounts: Vec<AccountId> = self.accounts.keys().filter(of_shard).copied().collect();
-            for server in topology.roster().servers_of(shard) {
+            for server in roster.servers_of(shard) {
                 self.ask(now, server, accounts.clone());
             }
         }

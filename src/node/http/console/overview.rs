@@ -67,7 +67,7 @@ pub(super) fn bank(
     let answers: health::StatusByServer<'_> =
         servers.iter().filter_map(|(server, known)| Some((*server, known.status()?))).collect();
     let clusters: Vec<ClusterHealth> =
-        shown.iter().map(|shard| ClusterHealth::new(*shard, topology, &answers)).collect();
+        shown.iter().map(|shard| ClusterHealth::new(*shard, topology, &context.roster(), &answers)).collect();
     let first = servers.values().filter_map(|known| known.series.start_time()).fold(now, f64::min);
     let (step, steps) = time_series::steps(first, now - DELAY);
     let boxes = clusters.iter().map(|cluster| describe(context, cluster, servers, accounts, now));
@@ -173,6 +173,7 @@ fn describe_server(server: NodeId, known: &KnownServer, newest: u64) -> Value {
     json!({
         "name": server.to_string(),
         "role": role(status),
+        "seat": status.seat().name(),
         "trouble": readiness(status, status.uptime).err().map(|why| why.to_string()),
         "rate": known.series.rate(AVERAGING_WINDOW),
         "latency_ms": known.series.mean(AVERAGING_WINDOW, durations),
@@ -334,7 +335,7 @@ pub(super) fn account(context: &Context, account: AccountId, servers: &KnownServ
         return None;
     }
     let answers = members().filter_map(|(server, known)| Some((server, known.status()?))).collect();
-    let cluster = ClusterHealth::new(shard, &context.topology, &answers);
+    let cluster = ClusterHealth::new(shard, &context.topology, &context.roster(), &answers);
     let leader = if cluster.works() { cluster.leader.and_then(|leader| servers.get(&leader)) } else { None };
     let current = leader.and_then(|leader| Some((leader.status()?, balance(leader, account)?)));
     let describe_balance = |server: NodeId, known: &KnownServer| {
