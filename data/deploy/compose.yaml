@@ -25,6 +25,17 @@
 #   docker compose up -d
 #   docker compose run --rm --no-deps s1 split /etc/bank C1 C4
 #
+# To change a cluster's servers (docs/operating/resizing.md), add a service and a volume for each new one, here s10 and s11:
+#
+#   docker compose run --rm --no-deps --user root -v "$PWD:/work" -w /work s1 resize C2 --servers 5 --host s10 --host s11
+#
+# `replace S4 --host s10` works likewise. While the command waits, start the new servers from a second shell:
+#
+#   sudo chown -R 999 certificates && docker compose up -d
+#
+# When it has succeeded, delete the services of retired servers, and run `docker compose up -d --remove-orphans`. If s1 is
+# among them, move its `build` to another service.
+#
 # To keep old history on a cheaper disk, give each server an empty folder there that belongs to the user 999. Add it to
 # the server's volumes, as in "/mnt/cold/s1:/var/lib/bank-cold", and add "--cold-dir", "/var/lib/bank-cold" to its command.
 #

@@ -12,7 +12,8 @@
 #   kubectl exec bank-restore -- bank restore /backup/latest --to /scratch/new
 #   now=$(date +%s)
 #   for i in $(kubectl exec bank-restore -- ls /scratch/new | sed -n 's/^S//p'); do
-#     kubectl exec bank-restore -- tar c -C /scratch/new/S$i . | kubectl exec -i bank-$((i - 1)) -- sh -ec \
+#     pod=$(kubectl exec bank-restore -- grep "^S$i =" /scratch/new/cluster.toml | grep -Eo 'bank-[0-9]+' | head -n 1)
+#     kubectl exec bank-restore -- tar c -C /scratch/new/S$i . | kubectl exec -i $pod -- sh -ec \
 #       "cd /var/lib/bank; test ! -e server || mv -T server server.$now; mkdir server; tar x -C server; sync" || echo "S$i FAILED"
 #   done
 #

@@ -1,4 +1,5 @@
-# Nine servers as the pods of a StatefulSet, each with its own volume. Pod bank-0 is server S1, bank-8 is S9.
+# Nine servers as the pods of a StatefulSet, each with its own volume. A pod runs the server that has its host name in
+# cluster.toml, so at first bank-0 is S1, and bank-8 is S9.
 # Each pod needs a node of its own, so that no node takes a majority with it. All use the same ports.
 # Create the configuration first:
 #
@@ -38,6 +39,22 @@
 # Repeat the two commands `kubectl create`, each followed by `--dry-run=client -o yaml | kubectl replace -f -`, and restart
 # the nine pods as above. Then set `replicas` to 12, apply this file, and run `bank split /etc/bank C1 C4` in the
 # operator's pod.
+#
+# To change a cluster's servers (docs/operating/resizing.md), name the next pods as hosts, in the operator's pod:
+#
+#   kubectl cp cluster.toml bank-operator:cluster.toml
+#   kubectl exec -it bank-operator -- bank resize C2 --servers 5 --host bank-9.bank --host bank-10.bank
+#
+# `bank replace S4 --host bank-9.bank` works likewise. While the command waits, fetch its files from a second shell:
+#
+#   kubectl exec bank-operator -- tar c cluster.toml certificates | tar x
+#
+# Replace the ConfigMap and the Secret as above, raise `replicas`, and apply this file. No pod has to restart. When the
+# command has succeeded, fetch cluster.toml and replace the ConfigMap once more.
+#
+# The pod of a retired server waits for a new one. It is not ready, so it uses up the budget for disruptions. If it is the
+# last pod, lower `replicas`. Otherwise, delete it and its volume claim, and move the last pod's server into the gap first,
+# as in `bank replace S10 --host bank-3.bank`. Always delete the claims of retired servers.
 #
 # The names of the servers resolve only inside Kubernetes, so commands such as `bank user remove` run in the pod of
 # kubernetes-operator.yaml. kubernetes-restore.yaml fills the volumes from a backup.
@@ -123,9 +140,13 @@ spec:
           imagePullPolicy: IfNotPresent
           command: ["/bin/sh", "-c"]
           args:
-            - >-
-              exec bank node --config /etc/bank/cluster.toml --data-dir /var/lib/bank/server
-              --server S$((${HOSTNAME##*-} + 1)) --listen 0.0.0.0 --format
+            - |
+              until server=$(grep -E "^S[0-9]+ = .*\"${HOSTNAME}[.:]" /etc/bank/cluster.toml); do
+                echo "cluster.toml lists no server on $HOSTNAME" >&2
+                sleep 10
+              done
+              exec bank node --config /etc/bank/cluster.toml --data-dir /var/lib/bank/server \
+                --server "${server%% *}" --listen 0.0.0.0 --format
           ports:
             - name: peer
               containerPort: 7001

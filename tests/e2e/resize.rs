@@ -13,7 +13,7 @@ use shardpaxosbank::types::{NodeId, ShardId};
 
 use crate::support::load::state::State;
 use crate::support::load::{Load, record, verdict};
-use crate::support::local::Local;
+use crate::support::local::{Local, get};
 use crate::support::processes::Processes;
 use crate::support::{LIMIT, Ran, Running, bank, eventually, has_ended, put, run, signal, typed};
 
@@ -250,9 +250,12 @@ fn retired_servers_that_return_with_the_old_file_serve_nobody() {
     });
     let old = put(bank.0.dir.path(), "old.toml", &moved);
 
-    for returned in ["S1", "S2"].map(|server| bank.node(server, &old)) {
-        assert!(returned.finish().err.contains("has left the bank"));
+    let mut returned = ["S1", "S2"].map(|server| bank.node(server, &old));
+    for server in &mut returned {
+        server.complains_of("has left the bank");
     }
+    let answer = get(port(2) + 100, "/v1/accounts/alice%2FEUR");
+    assert!(answer.starts_with("HTTP/1.1 503"), "{answer}");
     deposit(&client, "third");
     assert_eq!(bank.0.client(&["balance", "alice/EUR"]).with_code(0).out.trim(), "15");
 }

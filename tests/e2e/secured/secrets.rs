@@ -250,6 +250,27 @@ fn deployed_servers_have_the_names_that_their_clients_use() {
     }
 }
 
+/// After a change, the number of a pod no longer tells that of its server.
+#[test]
+fn a_pod_runs_the_server_that_has_its_host_name() {
+    let text = fs::read_to_string(data("deploy/kubernetes.yaml")).expect("a file");
+    let script = text.split("- |\n").nth(1).and_then(|rest| rest.split("ports:").next()).expect("a script");
+    let script = script.replace("/etc/bank/", "").replace("exec bank", "echo");
+
+    let dir = temp();
+    let mut init = bank(&["init", ".", "--config-only", "--clusters", "1"]);
+    init.args(["bank-10.bank", "bank-0.bank", "bank-1.bank"].iter().flat_map(|host| ["--host", host]));
+    init.current_dir(dir.path());
+    Running::start(init).finish().with_code(0);
+
+    for (pod, server) in [("bank-10", "S1"), ("bank-0", "S2"), ("bank-1", "S3")] {
+        let mut shell = Command::new("sh");
+        shell.args(["-c", &script]).env("HOSTNAME", pod).current_dir(dir.path());
+        let ran = Running::start(shell).finish().with_code(0);
+        assert!(ran.out.contains(&format!("--server {server} ")), "{pod}: {}", ran.out);
+    }
+}
+
 /// The steps of the manual, while the servers run.
 #[cfg_attr(feature = "full", test)]
 fn interop_a_new_authority_overlaps_with_the_old_one() {
