@@ -121,9 +121,10 @@ pub struct Restore {
     /// authority, and all clients need new files. A backup without cluster.toml needs them.
     #[arg(long, value_name = "DIR", env = CERTIFICATES)]
     certificates: Option<PathBuf>,
-    /// The number of servers in each cluster of the new bank: 1, 3, 5, 7 or 9. By default, it is
-    /// that of the copied bank. Another number renumbers the servers, so they get new certificates,
-    /// and the directory of --certificates must contain ca.key.
+    /// The number of servers in each cluster of the new bank: 1, 3, 5, 7 or 9. By default, each
+    /// cluster keeps its servers. Another number, or any number after `bank resize` or `bank
+    /// replace`, renumbers the servers, so they get new certificates, and the directory of
+    /// --certificates must contain ca.key.
     #[arg(long, value_name = "N")]
     servers: Option<u16>,
     /// Move numbered accounts to other clusters. Each line of the file is an account, its cluster

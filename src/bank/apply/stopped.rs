@@ -4,13 +4,14 @@
 //! while another shard has kept the transaction (R2).
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use super::{Bank, SlotEffects};
 use crate::bank::command::{self, LedgerEntry, TxnRange};
 use crate::bank::named::{CopyFault, EventBuffer, JournalEvent, Ledger, LostSideError};
 use crate::bank::{BlockResult, Fingerprint, TxnLock, TxnStatus, VoteNote};
-use crate::base::config::Rules;
 use crate::base::config::rules::SERVING_LEVEL;
+use crate::base::config::{Lineup, Rules};
 use crate::base::types::records::Records;
 use crate::base::types::{AccountId, Session, ShardId, Slot, TxnId, Value};
 use crate::ledger::{Account, Stamp};
@@ -191,6 +192,11 @@ impl Bank {
     /// for a new bank with other servers.
     pub(crate) fn forget_replaced_disks(&mut self) {
         self.disks.clear();
+    }
+
+    /// Sets the servers of a new bank. With `None`, they are its founders.
+    pub(crate) fn set_lineup(&mut self, lineup: Option<Lineup>) {
+        self.lineup = lineup.map(Arc::new);
     }
 
     /// If the shard has no buckets, empties its ledger, which is then only a copy of its parent's.

@@ -16,18 +16,22 @@ use crate::base::types::{NodeId, ShardId};
 use crate::journal::cold::reported_error;
 use crate::journal::{AuditAnswer, AuditRequest, AuditedState, JournalCopy};
 use crate::ledger::Account;
-use crate::node::health::poll::{look, poll_while_settling};
-use crate::operate::backup::{StoredBackup, find_manifest, journal_dir, journal_disk, read_for_audit};
+use crate::node::health::poll::{learn_servers, poll_while_settling};
+use crate::node::health::text::BankHealth;
+use crate::operate::backup::{
+    StoredBackup, find_manifest, journal_dir, journal_disk, members, read_for_audit,
+};
 use crate::operate::configuration::{self, advise_start};
 use crate::operate::data_dirs::{read_shard_and_memory, servers};
 use crate::operate::read_ahead::{ReadAhead, reads_of};
 use crate::shard::EventChunk;
 use crate::terminal::exit::{CommandError, ResultExt};
+use crate::terminal::print;
 use crate::transport::admin::command::{AdminCommand, AdminReport};
 use crate::transport::admin::connection::{AdminConnection, AskError};
 use crate::transport::admin::status::Status;
 use crate::transport::connections::Context;
-use crate::wal::{Disk, FileDisk, read_identity};
+use crate::wal::{DirectoryIdentity, Disk, FileDisk, read_identity};
 
 /// The time that a server may take for one answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
@@ -144,6 +148,12 @@ fn backup_given_error(dir: &Path) -> CommandError {
     CommandError::usage(format!("{0} is a backup; audit it with --backup {0}", configuration::quoted(dir)))
 }
 
+/// Says that the audit leaves out a server that does not count (M5). One that joins has only a part
+/// of the journal, and one that has left need not keep it.
+fn note_no_member(name: &str) {
+    print::note(format_args!("note: {name} is not audited, because it is no member of its cluster"));
+}
+
 /// Everything that an audit reads.
 pub(super) struct AuditSources {
     pub topology: Topology,
@@ -223,14 +233,25 @@ impl AuditSources {
     }
 
     fn of_servers(config: &Path) -> Result<AuditSources, CommandError> {
-        let context = &configuration::load(config)?.context;
-        let (answers, health) = poll_while_settling(|| look(context));
+        let mut context = configuration::load(config)?.context;
+        let (answers, health) = poll_while_settling(|| {
+            let answers = learn_servers(&mut context);
+            let statuses =
+                answers.iter().filter_map(|(server, status)| Some((*server, status.as_ref().ok()?)));
+            let health = BankHealth::new(context.topology, context.roster(), &statuses.collect());
+            (answers, health)
+        });
+        let context = &context;
         if answers.values().all(|answer| matches!(answer, Err(AskError::Unreachable(_)))) {
             let advice = advise_start(context, config);
             return Err(CommandError::usage(format!("{advice}, or audit their directories with --dirs")));
         }
         let mut found = Vec::new();
         for (server, status) in answers {
+            if !context.roster().is_member(server) {
+                note_no_member(&server.to_string());
+                continue;
+            }
             let source = status
                 .map_err(io::Error::other)
                 .and_then(|status| AuditSource::of_server(context, server, &status));
@@ -262,10 +283,9 @@ impl AuditSources {
         let identities = dirs.iter().map(|dir| identify(dir).map_err(|e| e.what()).or_failure(dir.display()));
         let identities: Vec<_> = identities.collect::<Result<_, _>>()?;
         let first = *identities.first().ok_or_else(|| CommandError::usage("name a directory to audit"))?;
-        let roster = first.topology.roster();
-        let has_several_shards =
-            identities.iter().any(|other| !roster.same_cluster(first.server, other.server));
-        let mut found = Vec::new();
+        let has_several_shards = identities.iter().any(|other| other.shard != first.shard);
+        let mut lineups = vec![members::beside(&dirs)];
+        let mut read = Vec::new();
         let mut memories = Memories::default();
         let mut lengths = vec![None; dirs.len()];
         if has_several_shards {
@@ -285,17 +305,27 @@ impl AuditSources {
             }
             let state = read_shard_and_memory(dir).map_err(|e| io::Error::other(e.what()));
             let mut source = state.and_then(|(shard, memory)| {
+                lineups.push(members::in_state(shard.bank()));
                 memories.add_log(&name, &shard, &memory);
                 AuditSource::on_disk(name.clone(), AuditedState::of(&shard), FileDisk::open_read_only(dir))
             });
             if let Ok(source) = &mut source {
                 source.claim.earlier_length = earlier_length;
             }
-            found.push((roster.shard_of(identity.server), name, source));
+            read.push((identity, name, source));
+        }
+
+        let lineups = members::newest(lineups);
+        let mut found = Vec::new();
+        for (DirectoryIdentity { server, shard, .. }, name, source) in read {
+            match lineups.get(shard).is_none_or(|lineup| lineup.members.contains(&server)) {
+                true => found.push((shard, name, source)),
+                false => note_no_member(&name),
+            }
         }
         let mut sources = AuditSources::of_joined_clusters(first.topology, found);
         for shard in (1..).map(ShardId).take(sources.shards.len()) {
-            memories.compare(shard, roster.founding_majority(), &mut sources.differences);
+            memories.compare(first.topology, shard, lineups.get(shard), &mut sources.differences);
         }
         Ok(sources)
     }

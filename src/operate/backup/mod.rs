@@ -20,6 +20,7 @@ pub(crate) mod followed;
 pub(crate) mod journal;
 mod logged_events;
 mod manifest;
+pub(crate) mod members;
 mod moment;
 mod network;
 mod numbered;
@@ -62,7 +63,7 @@ use self::settings::OldSettings;
 use self::target::fill;
 use crate::bank::named::Anchor;
 use crate::bank::{Bank, ImageError, IncomingImage};
-use crate::base::config::{Topology, limits};
+use crate::base::config::{Lineups, Topology, limits};
 use crate::base::hash::crc32c;
 use crate::base::os::durable;
 use crate::base::os::whole::{self, SizeLimit};
@@ -136,8 +137,12 @@ fn write_backup(dirs: &[PathBuf], to: &Path, salvage: bool) -> Result<Exit, Comm
     let made_at = SystemTime::now();
     // Temporary files go to the volume of the backup, because `/tmp` may be in memory.
     let scratch = to.ancestors().find(|dir| dir.is_dir()).unwrap_or(Path::new("."));
-    let mut backup =
-        copy::read(&sources(dirs), ReadOptions { scratch: Some(scratch.into()), ..ReadOptions::default() })?;
+    let options = ReadOptions {
+        lineups: members::beside(dirs),
+        scratch: Some(scratch.into()),
+        ..ReadOptions::default()
+    };
+    let mut backup = copy::read(&sources(dirs), options)?;
     check_complete(&backup, salvage, "name the directories of all servers")?;
     let settings = settings_beside(dirs, backup.cluster_id)?;
     settings.check_clusters(backup.banks.len())?;
@@ -286,8 +291,7 @@ pub(crate) fn assemble_journal(
     events: impl Into<LoggedEvents>,
 ) -> Result<VerifiedJournal, Lost> {
     let is_of_shard = |dir: &&Path| {
-        read_identity(&FileDisk::open_read_only(dir))
-            .is_ok_and(|(identity, _)| identity.topology.roster().shard_of(identity.server) == shard)
+        read_identity(&FileDisk::open_read_only(dir)).is_ok_and(|(identity, _)| identity.shard == shard)
     };
     let shard_dirs: Vec<&Path> = dirs.iter().map(PathBuf::as_path).filter(is_of_shard).collect();
     let in_backups = || backups.iter().flat_map(|backup| backup.copies(shard)).collect();
@@ -305,12 +309,17 @@ pub(crate) struct GivenBackup {
     /// that slot.
     pub decided: Vec<(Slot, Anchor)>,
     pub followed: Option<Followed>,
+    /// The latest lineups that its states or its configurations know.
+    pub lineups: Lineups,
 }
 
 impl GivenBackup {
     pub(crate) fn read(dir: &Path) -> Result<GivenBackup, CommandError> {
         let (StoredBackup { manifest, banks, .. }, followed) = read_followed_backup(dir)?;
+        let cluster_id = u128::from_str_radix(&manifest.content.cluster_id, 16);
+        let configured = cluster_id.map(|cluster_id| members::in_backup(dir, cluster_id));
         Ok(GivenBackup {
+            lineups: members::newest(banks.iter().map(members::in_state).chain(configured)),
             followed,
             dir: dir.into(),
             made_at: manifest.made_at(),

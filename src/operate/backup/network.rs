@@ -4,6 +4,7 @@ use std::path::Path;
 use std::rc::Rc;
 use std::time::{Duration, Instant, SystemTime};
 
+use super::config_tables::with_servers;
 use super::copy::{self, BackupStates, Base, DiskSource, ReadOptions};
 use super::followed::{self, Followed, Progress};
 use super::journal::{self, FetchError, files_in, journal_dir};
@@ -14,15 +15,16 @@ use super::receipts::{Continuity, Receipts, SeriesPlace};
 use super::remote::{self, RemoteServer};
 use super::settings::OldSettings;
 use super::update::JournalFileUpdate;
-use super::{check_complete, create, finish, numbered, read_state, with_shards, write_files};
+use super::{check_complete, create, finish, members, numbered, read_state, with_shards, write_files};
 use crate::bank::named::Anchor;
+use crate::base::config::Lineups;
 use crate::base::config::limits::JOURNAL_FILE_BYTES;
 use crate::base::vec_map::VecMap;
 use crate::client;
 use crate::client::config_file::ClusterConfig;
 use crate::journal::JournalCopy;
 use crate::net::security::users;
-use crate::node::health::poll::ask_all;
+use crate::node::health::poll::learn_servers;
 use crate::operate::configuration::{self, advise_start};
 use crate::terminal::exit::{CommandError, Exit, ResultExt, cannot_be};
 use crate::terminal::print;
@@ -51,7 +53,8 @@ const UNREPORTED: &str = "no server could be notified of this backup, so their m
 /// previous backup. A backup that lacks decided slots is written only with `salvage`, and the
 /// command fails even then. With `reports`, the servers are told of a complete backup.
 pub fn backup_servers(path: &Path, to: &Path, salvage: bool, reports: bool) -> Result<Exit, CommandError> {
-    let (text, left_out) = update(path, to, UpdateOptions { salvage, reports, verifies_all: true })?;
+    let (text, left_out) =
+        update(path, to, &Lineups::default(), UpdateOptions { salvage, reports, verifies_all: true })?;
     Ok(finish(&text, &left_out))
 }
 
@@ -65,18 +68,27 @@ pub(super) struct UpdateOptions {
 }
 
 /// Does the work of [`backup_servers`]. Returns the description of the backup, and of its gaps.
+/// `known` are lineups that may be newer than the configuration.
 pub(super) fn update(
     path: &Path,
     to: &Path,
+    known: &Lineups,
     options: UpdateOptions,
 ) -> Result<(String, Vec<String>), UpdateError> {
     let UpdateOptions { salvage, reports, verifies_all } = options;
     let made_at = SystemTime::now();
     let begun = Instant::now();
-    let config = configuration::load(path)?;
+    let mut config = configuration::load(path)?;
     let mut settings = OldSettings::read(path)?;
-    let (statuses, absent) = usable_servers(&config, path)?;
+    let configured = config.context.lineups.clone();
+    config.context.learn(known);
+    let (statuses, absent) = usable_servers(&mut config, path, to)?;
     let context = &config.context;
+    if context.lineups != configured {
+        // If the file cannot be rewritten, a restore still finds the servers in the states.
+        settings.configuration =
+            settings.configuration.map(|text| with_servers(&text, context).unwrap_or(text));
+    }
     let servers = nearest_first(remote_servers(&config, &statuses));
     settings.users = fetch_users(&servers)?;
     // Check once before locking, so that no lock file is left in the backup of another bank.
@@ -100,7 +112,16 @@ pub(super) fn update(
         settle(&config);
     }
     let previous_states = network_backup.previous_states()?;
-    let backup = network_backup.fetch_states(previous_states);
+    let backup = network_backup.fetch_states(previous_states, context.lineups.clone());
+    if backup.is_err() {
+        // A whole change of servers may have taken place since they were asked.
+        let mut latest = context.clone();
+        learn_servers(&mut latest);
+        if latest.lineups != context.lineups {
+            drop(network_backup);
+            return update(path, to, &latest.lineups, options);
+        }
+    }
     // Do not warn about the servers of a cluster that has not joined (G2).
     let counted = backup.as_ref().map_or(usize::MAX, |backup| backup.banks.len());
     for (_, why) in absent.iter().filter(|(server, _)| context.roster().shard_of(*server).index() < counted) {
@@ -133,14 +154,14 @@ pub(super) fn update(
 /// Tells the servers of the configuration at `path` that `dir` has a complete backup of their bank.
 /// A job does that last, so that their metrics do not show a run that has failed after its copy.
 pub fn report_backup(path: &Path, dir: &Path) -> Result<Exit, CommandError> {
-    let config = configuration::load(path)?;
+    let mut config = configuration::load(path)?;
     find_manifest(dir)?;
     previous_manifest(&config, dir)?;
     let manifest = Manifest::read(dir)?;
     let made_at = manifest.made_at().filter(|_| manifest.content.left_out.is_empty());
     let made_at =
         made_at.ok_or_else(|| CommandError::failure("the backup is incomplete").about(dir.display()))?;
-    let (statuses, _) = usable_servers(&config, path)?;
+    let (statuses, _) = usable_servers(&mut config, path, dir)?;
     match announce(&remote_servers(&config, &statuses), made_at.elapsed().unwrap_or_default()) {
         true => Ok(Exit::Success),
         false => Err(CommandError::failure(UNREPORTED)),
@@ -180,10 +201,16 @@ fn nearest_first(servers: Vec<Rc<RemoteServer>>) -> Vec<Rc<RemoteServer>> {
 type Absent = (NodeId, String);
 
 /// Returns the servers that can be read, and those that cannot. Among the former, the leaders come
-/// last, because they are the busiest. Fails unless a majority of each founding cluster can be
-/// read.
-fn usable_servers(config: &ClusterConfig, path: &Path) -> Result<(Vec<Status>, Vec<Absent>), CommandError> {
-    let answers = ask_all(&config.context);
+/// last, because they are the busiest. `config` first learns the changes that the servers or the
+/// directory `backup` know. Fails unless a majority of the members of each founding cluster can be
+/// read (M5).
+fn usable_servers(
+    config: &mut ClusterConfig,
+    path: &Path,
+    backup: &Path,
+) -> Result<(Vec<Status>, Vec<Absent>), CommandError> {
+    config.context.learn(&members::in_backup(backup, config.context.cluster_id));
+    let answers = learn_servers(&mut config.context);
     let roster = config.context.roster();
     if answers.values().all(|answer| matches!(answer, Err(AskError::Unreachable(_)))) {
         let advice = advise_start(&config.context, path);
@@ -206,9 +233,11 @@ fn usable_servers(config: &ClusterConfig, path: &Path) -> Result<(Vec<Status>, V
     }
     // Check only the founding clusters here: only the states show which added clusters have joined.
     for shard in config.context.topology.roster().shards() {
-        let of_shard = absent.iter().filter(|(server, _)| roster.shard_of(*server) == shard);
+        let of_shard = absent
+            .iter()
+            .filter(|(server, _)| roster.shard_of(*server) == shard && roster.is_member(*server));
         let why: Vec<&str> = of_shard.map(|(_, why)| why.as_str()).collect();
-        if roster.founding_size() - why.len() < roster.founding_majority() {
+        if why.len() > roster.spare_of(shard) {
             return Err(CommandError::failure(format!(
                 "{shard}: a backup needs a majority of its servers ({}); start or upgrade them, or name their \
                  directories instead of --config",
@@ -304,7 +333,11 @@ struct NetworkBackup {
 impl NetworkBackup {
     /// Fetches the state of each shard from the servers. `previous` are the states of the previous
     /// backup, from which the logs may continue.
-    fn fetch_states(&self, previous: VecMap<ShardId, Rc<Base>>) -> Result<BackupStates, CommandError> {
+    fn fetch_states(
+        &self,
+        previous: VecMap<ShardId, Rc<Base>>,
+        lineups: Lineups,
+    ) -> Result<BackupStates, CommandError> {
         // W8: temporary files may still be open when the directory of the new files is renamed.
         let dir = &self.backup_dir.dir;
         let bar = progress::bar(true, u64::MAX, "reading the states and their logs: {decimal_bytes}");
@@ -313,8 +346,13 @@ impl NetworkBackup {
             DiskSource { name: server.id.to_string(), open: move || Overlay::new(remote::freeze(&server)) }
         };
         let servers = self.servers.iter().map(|server| (server.id, server.log(bar.clone()))).collect();
-        let options =
-            ReadOptions { scratch: Some(dir.clone()), servers, previous, reread_interval: REREAD_INTERVAL };
+        let options = ReadOptions {
+            lineups,
+            scratch: Some(dir.clone()),
+            servers,
+            previous,
+            reread_interval: REREAD_INTERVAL,
+        };
         let backup = copy::read(&self.servers.iter().map(source).collect::<Vec<_>>(), options);
         bar.finish_and_clear();
         backup

@@ -5,9 +5,9 @@ use std::path::Path;
 use super::copy::{self, BackupStates, ReadOptions};
 use super::restore::{NewBank, key_warnings, seconds_now};
 use super::target::fill;
-use super::{assemble_journal, configures_bank, settings_beside, sources, with_shards};
+use super::{assemble_journal, configures_bank, members, settings_beside, sources, with_shards};
 use crate::bank::{Prolonging, begin_resharded};
-use crate::base::config::Move;
+use crate::base::config::{Lineups, Move};
 use crate::base::os::dirs;
 use crate::client::config_file;
 use crate::operate::configuration;
@@ -19,7 +19,8 @@ use crate::terminal::print;
 /// gets a configuration only if `data` has one.
 pub(crate) fn write_resharded(data: &Path, to: &Path, moves: &[Move]) -> Result<(), CommandError> {
     let dirs = servers(data)?;
-    let options = ReadOptions { scratch: Some(data.into()), ..ReadOptions::default() };
+    let options =
+        ReadOptions { lineups: members::beside(&dirs), scratch: Some(data.into()), ..ReadOptions::default() };
     let BackupStates { cluster_id, topology, mut banks, events, left_out, .. } =
         copy::read(&sources(&dirs), options)?;
     if !left_out.is_empty() {
@@ -30,7 +31,8 @@ pub(crate) fn write_resharded(data: &Path, to: &Path, moves: &[Move]) -> Result<
         journals.push(assemble_journal(&dirs, &[], shard, bank.ledger().head(), events).or_failure(shard)?);
     }
     check_configurations(data, cluster_id)?;
-    let settings = settings_beside(&dirs, cluster_id)?;
+    let mut settings = settings_beside(&dirs, cluster_id)?;
+    let roster = members::settle(&mut settings, topology, &mut banks, Lineups::default())?;
     let events = begin_resharded(&mut banks, seconds_now(), moves, Prolonging::Never)
         .map_err(CommandError::failure)?
         .events;
@@ -41,6 +43,7 @@ pub(crate) fn write_resharded(data: &Path, to: &Path, moves: &[Move]) -> Result<
     let new = NewBank {
         cluster_id: rand::random(),
         topology,
+        roster: &roster,
         settings,
         banks: &banks,
         journals,

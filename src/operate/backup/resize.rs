@@ -1,19 +1,19 @@
 //! Rewrites a configuration for a different number of servers per cluster.
 
+use std::collections::BTreeSet;
+
 use serde::Deserialize;
 use toml::Spanned;
 
-use super::config_tables::without_table;
+use super::config_tables::{with_preferred_leaders, with_server_tables};
 use crate::base::config::Topology;
 use crate::base::types::{NodeId, ShardId};
 use crate::operate::addresses::PortPlan;
 use crate::transport::connections::Context;
 
-/// The values outside `[servers]` that depend on the size of the clusters.
 #[derive(Deserialize)]
-struct SizedValues {
+struct ClusterSize {
     servers_per_cluster: Spanned<u16>,
-    preferred_leaders: Option<Spanned<Vec<String>>>,
 }
 
 /// Returns `text`, the text of the `old` configuration, with the cluster size of `topology`. The
@@ -21,29 +21,25 @@ struct SizedValues {
 /// that takes the place of a preferred leader is preferred.
 pub(super) fn resize(text: &str, old: &Context, topology: Topology) -> Result<String, toml::de::Error> {
     let roster = topology.roster().with_clusters(old.roster().clusters());
-    let mut plan = PortPlan::starting_at(&old.addresses[&NodeId(1)]);
-    let mut servers = String::from("[servers]\n");
-    let mut preferred = Vec::new();
+    let mut plan = PortPlan::starting_at(old.addresses.values().next().expect("a bank has servers"));
+    let mut lines = Vec::new();
+    let mut preferred = BTreeSet::new();
     for shard in roster.shards() {
         let kept = kept_servers(old, shard, roster.founding_size());
         for (index, server) in roster.servers_of(shard).enumerate() {
             let earlier = kept[index % kept.len()];
             let hosts: Vec<&str> = old.addresses[&earlier].all().map(|address| address.host()).collect();
-            servers += &plan.line(server, &hosts);
-            servers += "\n";
+            lines.push(plan.line(server, &hosts));
             if index < kept.len() && old.is_preferred_leader(earlier) {
-                preferred.push(format!("\"{server}\""));
+                preferred.insert(server);
             }
         }
     }
 
-    let mut text = text.to_string();
-    if let Some(names) = toml::from_str::<SizedValues>(&text)?.preferred_leaders {
-        text.replace_range(names.span(), &format!("[{}]", preferred.join(", ")));
-    }
-    let size = toml::from_str::<SizedValues>(&text)?.servers_per_cluster;
+    let mut text = with_preferred_leaders(text, &preferred)?;
+    let size = toml::from_str::<ClusterSize>(&text)?.servers_per_cluster;
     text.replace_range(size.span(), &topology.servers_per_cluster.to_string());
-    Ok(without_table(&text, "servers") + &servers)
+    Ok(with_server_tables(&text, &lines, roster.lineups()))
 }
 
 /// Returns up to `size` old servers of a cluster, in their order. Preferred leaders are dropped

@@ -12,11 +12,11 @@ use super::moment::{Moment, Source};
 use super::settings::OldSettings;
 use super::target::fill;
 use super::{
-    StoredBackup, currencies, describe_shards, find_manifest, finish, followed, read_followed_backup,
-    unusable, with_shards,
+    StoredBackup, currencies, describe_shards, find_manifest, finish, followed, members,
+    read_followed_backup, unusable, with_shards,
 };
 use crate::bank::{self, Bank, NewBankError, Prolonging, StateImage};
-use crate::base::config::{Move, MovedAccounts, Topology, limits};
+use crate::base::config::{Lineups, Move, MovedAccounts, Roster, Topology, limits};
 use crate::base::shell::quoted;
 use crate::base::types::{Origin, ShardId, Slot, Time};
 use crate::ledger::Stamp;
@@ -41,7 +41,7 @@ pub struct RestoreArgs {
     pub cluster_id: Option<u128>,
     /// The directory with the certificates of the original bank.
     pub certificates: Option<PathBuf>,
-    /// The number of servers in each cluster of the new bank, or `None` to keep the old number.
+    /// The number of servers in each cluster of the new bank, or `None` to keep the servers.
     pub servers: Option<u16>,
     /// A file of numbered accounts to move to other shards.
     pub moves: Option<PathBuf>,
@@ -111,7 +111,8 @@ fn begin_anew(
 fn write_servers(args: &RestoreArgs, moves: Option<&MovesFile>) -> Result<Exit, CommandError> {
     let RestoreArgs { from, to, cluster_id, certificates, servers, until, .. } = args;
     let cluster_id = cluster_id.unwrap_or_else(rand::random);
-    let (StoredBackup { manifest, mut topology, banks, settings }, followed) = read_followed_backup(from)?;
+    let (StoredBackup { manifest, mut topology, banks, mut settings }, followed) =
+        read_followed_backup(from)?;
     let mut copied: Vec<(Slot, u64)> = banks.iter().map(|bank| (bank.applied(), bank.digest())).collect();
 
     let source = Source { dir: from, manifest: &manifest, followed: followed.as_ref() };
@@ -132,12 +133,17 @@ fn write_servers(args: &RestoreArgs, moves: Option<&MovesFile>) -> Result<Exit, 
     // A child that was followed from its cut has no image.
     copied.extend(moment.banks[copied.len()..].iter().map(|bank| (bank.applied(), bank.digest())));
 
-    if let Some(servers) = servers.filter(|servers| *servers != topology.servers_per_cluster) {
+    let mut roster = members::settle(&mut settings, topology, &mut moment.banks, Lineups::default())?;
+    let is_numbered = roster.lineups().is_empty();
+    if let Some(servers) = servers.filter(|servers| *servers != topology.servers_per_cluster || !is_numbered)
+    {
         topology.servers_per_cluster = servers;
+        roster = topology.roster().with_clusters(roster.clusters());
         // W3: the server numbers change, so the records of replaced disks would refer to the wrong
         // servers.
         for bank in &mut moment.banks {
             bank.forget_replaced_disks();
+            bank.set_lineup(None);
         }
     }
     begin_anew(from, &topology, &mut moment, moves)?;
@@ -145,14 +151,22 @@ fn write_servers(args: &RestoreArgs, moves: Option<&MovesFile>) -> Result<Exit, 
     let Moment { banks, journals, events, items, boundary } = moment;
     let settings = OldSettings { certificates: certificates.clone(), ..settings };
     let moved = moves.map_or(String::new(), |file| describe_moves(&file.moves, &banks, settings.key_limit()));
-    let instructions =
-        NewBank { cluster_id, topology, settings, banks: &banks, journals, events, held_level: None }
-            .write(to)?;
+    let instructions = NewBank {
+        cluster_id,
+        topology,
+        roster: &roster,
+        settings,
+        banks: &banks,
+        journals,
+        events,
+        held_level: None,
+    }
+    .write(to)?;
 
     let mut text = String::new();
     for ((shard, bank), (slot, before)) in with_shards(&banks).zip(copied) {
         let now = bank.digest();
-        let servers = joined(topology.roster().servers_of(shard));
+        let servers = joined(roster.servers_of(shard));
         let digests = format!("digest {before:016x}, with new session numbers {now:016x}");
         text += &format!("{shard}: slot {slot}, {digests}, equal at {servers}\n");
     }
@@ -283,6 +297,8 @@ pub(crate) struct NewBank<'a> {
     /// Identifies the whole bank, not one of its clusters.
     pub cluster_id: u128,
     pub topology: Topology,
+    /// The servers, on which `settings` and `banks` [agree](members::settle).
+    pub roster: &'a Roster,
     pub settings: OldSettings,
     pub banks: &'a [Bank],
     /// The journals of the old bank.
@@ -298,16 +314,14 @@ impl NewBank<'_> {
     /// must be new or empty, and verifies the directories by reading them back. Returns the
     /// instructions for the operator.
     pub(crate) fn write(self, destination: &Path) -> Result<String, CommandError> {
-        let NewBank { cluster_id, topology, banks, .. } = self;
+        let NewBank { cluster_id, topology, roster, banks, .. } = self;
         fill(destination, |to| {
-            let listed = self.settings.check_clusters(banks.len())?;
             let instructions =
-                self.settings.write(to, destination, cluster_id, topology, listed, banks[0].account_map())?;
+                self.settings.write(to, destination, cluster_id, topology, roster, banks[0].account_map())?;
             // G2: a cluster that has not joined has no data, so it starts empty, as after `bank
             // add`.
-            let roster = topology.roster().with_clusters(listed);
             let idle = roster.shards().skip(banks.len()).flat_map(|shard| roster.servers_of(shard));
-            format_founders(to, cluster_id, topology, &topology.roster(), idle)?;
+            format_founders(to, cluster_id, topology, roster, idle)?;
             self.write_directories(to)?;
             Ok(format!("{}cluster id {cluster_id:032x}\n{instructions}", describe_time(banks)))
         })
@@ -315,7 +329,7 @@ impl NewBank<'_> {
 
     /// Writes the data directories of the servers that have a state, and reads them back.
     pub(super) fn write_directories(self, to: &Path) -> Result<(), CommandError> {
-        let NewBank { cluster_id, topology, banks, journals, events, held_level, .. } = self;
+        let NewBank { cluster_id, topology, roster, banks, journals, events, held_level, .. } = self;
         let milestones = milestones(banks);
         for ((shard, bank), (journal, events)) in with_shards(banks).zip(journals.into_iter().zip(events)) {
             // G10: a child without its cut may have copied events that its parent has lost, so
@@ -324,7 +338,7 @@ impl NewBank<'_> {
             // W4: the founding digest distinguishes these directories from those of the old
             // bank.
             let memory = milestones.clone().with_founding(bank.digest());
-            let servers = || topology.roster().servers_of(shard);
+            let servers = || roster.servers_of(shard);
             for server in servers() {
                 // W3: if the server was readmitted with a new disk, only that disk's
                 // incarnation is valid.
@@ -334,7 +348,7 @@ impl NewBank<'_> {
                     cluster_id,
                     topology,
                     server,
-                    shard: topology.roster().shard_of(server),
+                    shard,
                     incarnation,
                     origin: Origin::Founder,
                 };
@@ -413,7 +427,7 @@ fn write_server(
 pub(crate) fn store_state<D: Disk>(mut wal: Wal<D>, image: StateImage, memory: &Memory) -> io::Result<bool> {
     let topology = wal.identity().topology;
     let info = image.info();
-    let checked = VerifiedImage::new(image, &topology, topology.roster().shard_of(wal.identity().server));
+    let checked = VerifiedImage::new(image, &topology, wal.identity().shard);
     wal.begin_snapshot(Box::new(checked), true)?;
     while wal.has_work() {
         wal.prepare_ahead()?;
@@ -425,7 +439,7 @@ pub(crate) fn store_state<D: Disk>(mut wal: Wal<D>, image: StateImage, memory: &
 fn restored_digest(dir: &Path, expected: ExpectedIdentity) -> Result<u64, CommandError> {
     let disk = FileDisk::open(dir).map_err(CommandError::failure)?;
     let (mut wal, recovered) = Wal::open(disk, expected).map_err(|e| error_in_directory(dir, e))?;
-    let config = ServerConfig::new(expected.server, expected.topology);
+    let config = ServerConfig::of_directory(wal.identity());
     let shard = drive::restore(config, Time::default(), 0, &mut wal, recovered)
         .map_err(|e| error_in_directory(dir, e))?;
     Ok(shard.bank().digest())

@@ -6,15 +6,16 @@ use std::{fs, io};
 use serde::Deserialize;
 use toml::Spanned;
 
-use super::config_tables::with_moved;
+use super::config_tables::{with_moved, with_server_tables};
 use super::resize::resize;
-use crate::base::config::{AccountMap, Locks, Topology};
+use crate::base::config::{AccountMap, Locks, Roster, Topology};
 use crate::base::os::{durable, whole};
 use crate::client::config_file;
 use crate::net::security::certificate::{self, AUTHORITY, CertificateSubject};
 use crate::net::security::{OPERATOR, users};
 use crate::node::event_loop::was_secured;
 use crate::operate::access::{certify_all_servers, create_certificates};
+use crate::operate::addresses::PortPlan;
 use crate::operate::configuration::{self, argument};
 use crate::operate::init::{self, InitArgs};
 use crate::terminal::exit::{CommandError, ResultExt, cannot_be};
@@ -109,9 +110,9 @@ impl OldSettings {
     }
 
     /// Checks that the configuration lists at least the `counted` clusters that have joined the
-    /// bank. Returns the number of clusters that it lists.
-    pub(super) fn check_clusters(&self, counted: usize) -> Result<u16, CommandError> {
-        let Some(text) = &self.configuration else { return Ok(counted as u16) };
+    /// bank.
+    pub(super) fn check_clusters(&self, counted: usize) -> Result<(), CommandError> {
+        let Some(text) = &self.configuration else { return Ok(()) };
         let config =
             config_file::check(Path::new(configuration::DEFAULT), text).map_err(CommandError::failure)?;
         let listed = config.context.roster().clusters();
@@ -121,7 +122,7 @@ impl OldSettings {
                 configuration::DEFAULT
             )));
         }
-        Ok(listed)
+        Ok(())
     }
 
     /// Writes the configuration and the certificates that `bank up` needs into `dir`, which the
@@ -132,19 +133,19 @@ impl OldSettings {
         to: &Path,
         cluster_id: u128,
         topology: Topology,
-        clusters: u16,
+        roster: &Roster,
         map: &AccountMap,
     ) -> Result<String, CommandError> {
         let path = dir.join(configuration::DEFAULT);
         let shown = to.join(configuration::DEFAULT);
-        let resized = self.resized(topology)?;
+        let resized = self.resized(topology, roster)?;
         // The servers of a resized bank get new certificates, which must not replace the old ones.
         let may_keep_path = resized.is_none();
         let (text, keeps_path) = match resized.as_ref().or(self.configuration.as_ref()) {
             Some(old) => self.rewrite(old, cluster_id, may_keep_path).or_failure("the old configuration")?,
             None => {
                 let tls = self.secures_new_configuration()?;
-                (default_configuration(cluster_id, topology, clusters, tls)?, false)
+                (default_configuration(cluster_id, topology, roster, tls)?, false)
             }
         };
         let text = with_moved(&text, map);
@@ -171,14 +172,16 @@ impl OldSettings {
         if is_secured && !keeps_path {
             self.write_certificates(&dir.join(CERTIFICATES), &path)?;
             message += &self.describe_certificates(&to.join(CERTIFICATES), &bank);
+            remove_retired(&dir.join(CERTIFICATES), roster)?;
             let is_certified = |server| {
                 let files = certificate::files(&dir.join(CERTIFICATES), &CertificateSubject::Server(server));
                 files.iter().all(|file| file.exists())
             };
-            let has_new_servers = match self.configuration {
-                Some(_) => resized.is_some(),
-                None => !topology.roster().with_clusters(clusters).servers().all(is_certified),
-            };
+            // The certificates may be a copy from before a change of servers.
+            let has_authority = dir.join(CERTIFICATES).join(AUTHORITY).with_extension("key").exists();
+            let completes = has_authority && !roster.lineups().is_empty();
+            let has_new_servers = resized.is_some()
+                || (self.configuration.is_none() || completes) && !roster.servers().all(is_certified);
             if has_new_servers && self.certificates.is_some() {
                 certify_all_servers(&path, &dir.join(CERTIFICATES))?;
                 message += "The servers have new certificates there, because their numbers have changed.\n";
@@ -218,12 +221,12 @@ impl OldSettings {
     }
 
     /// Returns the old configuration, rewritten for the cluster size of `topology`. Returns `None`
-    /// if the size is unchanged, or there is no old configuration.
-    fn resized(&self, topology: Topology) -> Result<Option<String>, CommandError> {
+    /// if `roster` has the old servers, or there is no old configuration.
+    fn resized(&self, topology: Topology, roster: &Roster) -> Result<Option<String>, CommandError> {
         let Some(text) = &self.configuration else { return Ok(None) };
         let old =
             config_file::check(Path::new(configuration::DEFAULT), text).map_err(CommandError::failure)?;
-        if old.context.topology == topology {
+        if old.context.topology == topology && old.context.lineups.is_empty() == roster.lineups().is_empty() {
             return Ok(None);
         }
         resize(text, &old.context, topology).map(Some).or_failure("the old configuration")
@@ -293,14 +296,15 @@ impl OldSettings {
     }
 }
 
-/// Returns a configuration for this machine that lists the servers of all `clusters`. Its
+/// Returns a configuration for this machine that lists the servers of `roster`. Its
 /// `clusters` setting counts only the founding clusters.
 fn default_configuration(
     cluster_id: u128,
     founding: Topology,
-    clusters: u16,
+    roster: &Roster,
     tls: bool,
 ) -> Result<String, CommandError> {
+    let clusters = roster.clusters();
     let topology = Topology { clusters, ..founding };
     let dir = PathBuf::new();
     let hosts = Vec::new();
@@ -308,7 +312,24 @@ fn default_configuration(
     let access = if tls { init::Access::Secured } else { init::Access::ByHosts };
     let args = InitArgs { dir, topology, hosts, base_port: BASE_PORT, locks, access, config_only: true };
     let [all, founders] = [clusters, founding.clusters].map(|count| format!("\nclusters = {count}"));
-    Ok(init::config_text(&args, cluster_id)?.replacen(&all, &founders, 1))
+    let text = init::config_text(&args, cluster_id)?.replacen(&all, &founders, 1);
+    if roster.lineups().is_empty() {
+        return Ok(text);
+    }
+
+    let mut plan = PortPlan::from_base_port(BASE_PORT);
+    let lines = Vec::from_iter(roster.servers().map(|server| plan.line(server, &["127.0.0.1"; 3])));
+    Ok(with_server_tables(&text, &lines, roster.lineups()))
+}
+
+/// Removes the certificates and keys of retired servers from `dir`.
+fn remove_retired(dir: &Path, roster: &Roster) -> Result<(), CommandError> {
+    let retired = roster.lineups().iter().flat_map(|(_, lineup)| &lineup.retired);
+    let files = retired.flat_map(|server| certificate::files(dir, &CertificateSubject::Server(*server)));
+    for file in files.filter(|file| file.exists()) {
+        fs::remove_file(&file).or_failure(cannot_be("removed", &file))?;
+    }
+    Ok(())
 }
 
 fn copy_files(from: &Path, to: &Path) -> io::Result<()> {
@@ -353,7 +374,8 @@ mod tests {
     #[test]
     fn a_new_configuration_lists_added_clusters_and_keeps_the_founding() {
         let topology = Topology::default();
-        let text = default_configuration(1, topology, 12, false).expect("free ports");
+        let text = default_configuration(1, topology, &topology.roster().with_clusters(12), false)
+            .expect("free ports");
         let context = config_file::check(Path::new("cluster.toml"), &text).expect("a configuration").context;
         assert_eq!((context.topology, context.roster().clusters()), (topology, 12));
         let settings = OldSettings { configuration: Some(text), ..OldSettings::default() };

@@ -4,7 +4,8 @@
 //! The result is a new bank, like a restored one, so no disk, server or vote of the old bank is
 //! valid in it (R1). A shard with a majority of its directories loses nothing. Any other shard
 //! continues from the last state that a disk or a backup has, and `operate::reconcile` completes or
-//! undoes the transactions that it shares with other shards. The old directories are only read.
+//! undoes the transactions that it shares with other shards. Only the latest members that any
+//! source or the configuration knows form a majority (M5). The old directories are only read.
 
 mod report;
 mod shorten;
@@ -19,6 +20,7 @@ use crate::bank::Bank;
 use crate::base::os::whole;
 use crate::base::types::{AccountId, ShardId};
 use crate::client::config_file;
+use crate::net::context::Context;
 use crate::node::health::poll::listens;
 use crate::operate::backup::copy::DiskSource;
 use crate::operate::backup::copy::remains::{self, Remains};
@@ -26,7 +28,7 @@ use crate::operate::backup::followed::Followed;
 use crate::operate::backup::journal::{Lost, VerifiedJournal};
 use crate::operate::backup::restore::{NewBank, describe_time, seconds_now};
 use crate::operate::backup::settings::OldSettings;
-use crate::operate::backup::{GivenBackup, assemble_journal, find_manifest, sources, target};
+use crate::operate::backup::{GivenBackup, assemble_journal, find_manifest, members, sources, target};
 use crate::operate::data_dirs::{lowest_hold, servers};
 use crate::operate::reconcile::{self, Reconciled, Reconciliation, RecoveryItem};
 use crate::shard::EventChunk;
@@ -71,14 +73,7 @@ pub fn recover(args: &RecoverArgs) -> Result<Exit, CommandError> {
     let config = config_file::load(&args.config).map_err(CommandError::usage)?;
     let (dirs, backups) = separate_backups(&args.dirs)?;
     target::check(&args.to).map_err(CommandError::usage)?;
-    let running: Vec<_> =
-        config.context.roster().servers().filter(|server| listens(&config.context, *server)).collect();
-    if !running.is_empty() {
-        return Err(CommandError::usage(format!(
-            "still running: {}; stop all servers of the bank, because the recovered bank would lack whatever they do now",
-            joined(running)
-        )));
-    }
+    check_stopped(&config.context)?;
     // A failed disk may be mounted read-only, in which case it cannot be locked.
     let lock = |dir: &PathBuf| match FileDisk::open(dir) {
         Err(e) if e.kind() == io::ErrorKind::ResourceBusy => Err(CommandError::usage(e)),
@@ -87,7 +82,9 @@ pub fn recover(args: &RecoverArgs) -> Result<Exit, CommandError> {
     let _locks: Vec<_> = dirs.iter().map(lock).collect::<Result<_, _>>()?;
     let sources = sources(&dirs);
     let newer_backup = report::newer_backup(&dirs, &backups);
-    let (identity, mut remains, faults) = remains::read(&sources, &backups).inspect_err(|_| {
+    let configured = [config.context.lineups.clone(), members::beside(&dirs)];
+    let known = members::newest(backups.iter().map(|backup| backup.lineups.clone()).chain(configured));
+    let (identity, mut remains, faults) = remains::read(&sources, &backups, &known).inspect_err(|_| {
         if let Some(note) = &newer_backup {
             print::note(note);
         }
@@ -105,9 +102,18 @@ pub fn recover(args: &RecoverArgs) -> Result<Exit, CommandError> {
     };
     let difference_to: Vec<_> = args.difference_to.iter().copied().map(AccountId).collect();
     let followed = Vec::from_iter(backups.iter().filter_map(|backup| backup.followed.as_ref()));
-    let settings = OldSettings::of_directories(&dirs, Some(&args.config))?;
-    let RecoveredBank { banks, journals, events, summary, items } =
+    let mut settings = OldSettings::of_directories(&dirs, Some(&args.config))?;
+    let RecoveredBank { mut banks, journals, events, summary, items } =
         plan(&identity, &sources, &mut remains, &followed, &journal, &difference_to)?;
+
+    // The sources may know of servers that the configuration lacks.
+    let known = members::newest(banks.iter().map(members::in_state).chain([known]));
+    let mut latest = config.context;
+    if latest.learn(&known) {
+        check_stopped(&latest)?;
+    }
+    let roster = members::settle(&mut settings, identity.topology, &mut banks, known)?;
+
     let newer_backup = newer_backup.filter(|_| remains.iter().any(|shard| !shard.is_complete));
     let lines = summary.into_iter().chain(items.iter().map(RecoveryItem::to_string)).chain(newer_backup);
     if deliver(print::escape_hidden(&lines.collect::<Vec<_>>().join("\n")), Exit::Success) != Exit::Success {
@@ -119,9 +125,29 @@ pub fn recover(args: &RecoverArgs) -> Result<Exit, CommandError> {
     let cluster_id = rand::random();
     let topology = identity.topology;
     let held_level = lowest_hold(&dirs);
-    let new = NewBank { cluster_id, topology, settings, banks: &banks, journals, events, held_level };
+    let new = NewBank {
+        cluster_id,
+        topology,
+        roster: &roster,
+        settings,
+        banks: &banks,
+        journals,
+        events,
+        held_level,
+    };
     print::remark(new.write(&args.to)?);
     Ok(Exit::Success)
+}
+
+fn check_stopped(context: &Context) -> Result<(), CommandError> {
+    let running = Vec::from_iter(context.addresses.keys().filter(|server| listens(context, **server)));
+    if running.is_empty() {
+        return Ok(());
+    }
+    Err(CommandError::usage(format!(
+        "still running: {}; stop all servers of the bank, because the recovered bank would lack whatever they do now",
+        joined(running)
+    )))
 }
 
 /// Separates the arguments into data directories of servers, and backups.

@@ -12,7 +12,7 @@ use crate::operate::backup::GivenBackup;
 use crate::operate::backup::copy::remains::Remains;
 use crate::operate::backup::copy::slots;
 use crate::operate::reconcile::Extension;
-use crate::terminal::print::layout::{count, utc_time, whole_seconds};
+use crate::terminal::print::layout::{count, joined, utc_time, whole_seconds};
 use crate::wal::FileDisk;
 
 /// The tolerance for comparing the times of backups. Servers record them by their own clocks, in
@@ -85,7 +85,14 @@ pub(super) fn warnings(remains: &Remains) -> impl Iterator<Item = String> + '_ {
             slots(first, remains.last())
         )
     });
-    truncated.into_iter().chain(differing).chain(bridged)
+    let absent = (!remains.is_complete && !remains.absent_members.is_empty()).then(|| {
+        format!(
+            "other servers: the servers of {shard} have changed, and {} may have later slots; name their directories \
+             if they are left",
+            joined(&remains.absent_members)
+        )
+    });
+    absent.into_iter().chain(truncated).chain(differing).chain(bridged)
 }
 
 /// Describes what the recovery has done about splits that were unfinished or lost.

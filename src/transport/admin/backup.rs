@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::bank::Bank;
 use crate::bank::named::Anchor;
 use crate::base::codec::Retired;
-use crate::base::config::Cut;
+use crate::base::config::{Cut, Lineups};
 use crate::base::types::{Slot, Time, Value};
 use crate::journal::StoredFile;
 use crate::shard::Shard;
@@ -46,8 +46,8 @@ pub enum BackupRequest {
         position: u64,
         length: u32,
     },
-    /// Like `Head`, and also requests the digests of the same state. Servers of 0.9.0 know neither
-    /// this request nor the following ones.
+    /// Like `Head`, and also requests the digests of the same state, and the lineups. Servers of
+    /// 0.9.0 know neither this request nor the following ones.
     HeadWithDigests {
         followed: u64,
     },
@@ -72,7 +72,7 @@ pub enum BackupAnswer {
     Noted(u64),
     Log(LogAnswer),
     Head(JournalHead),
-    HeadWithDigests(JournalHead, StateDigests),
+    HeadWithDigests(#[serde(with = "with_lineups")] JournalHead, StateDigests),
     Numbered(NumberedWatch),
     Receipt(Receipt),
 }
@@ -137,6 +137,25 @@ pub struct JournalHead {
     /// Sent separately, and not by servers of 0.9.0.
     #[serde(skip)]
     pub digests: Option<StateDigests>,
+    /// The latest lineups that the server knows. Servers of 0.9.0 send none.
+    #[serde(skip)]
+    pub lineups: Lineups,
+}
+
+/// Appends the lineups to a [`JournalHead`], whose own layout is that of 0.9.0.
+mod with_lineups {
+    use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+    use super::JournalHead;
+
+    pub(super) fn serialize<S: Serializer>(head: &JournalHead, serializer: S) -> Result<S::Ok, S::Error> {
+        (head, &head.lineups).serialize(serializer)
+    }
+
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<JournalHead, D::Error> {
+        let (head, lineups) = Deserialize::deserialize(deserializer)?;
+        Ok(JournalHead { lineups, ..head })
+    }
 }
 
 impl JournalHead {
@@ -152,6 +171,7 @@ impl JournalHead {
             wall: shard.agreed_wall_time(now).filter(|_| shard.replica().has_space()),
             is_leader: shard.replica().is_leader(),
             digests: None,
+            lineups: shard.roster().lineups().clone(),
         }
     }
 }

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use crate::bank::named::Anchor;
 use crate::bank::{Bank, IncomingImage, ShardSessions};
-use crate::base::config::{Topology, limits};
+use crate::base::config::{Lineup, Topology, limits};
 use crate::base::types::{NodeId, Rejoined, ShardId, Slot, SnapshotInfo, Value};
 use crate::base::vec_map::VecMap;
 use crate::operate::backup::spool::{Spool, Spooled};
@@ -37,7 +37,8 @@ pub(crate) struct Base {
     applied: Slot,
     sessions: ShardSessions,
     pub(super) digest: u64,
-    pub(super) members: VecMap<NodeId, Rejoined>,
+    pub(super) disks: VecMap<NodeId, Rejoined>,
+    pub(super) lineup: Option<Lineup>,
     pub(super) counted_clusters: u16,
     pub(super) founders: u16,
     pub lineage: StateLineage,
@@ -58,7 +59,8 @@ impl Base {
             applied: bank.applied(),
             sessions: bank.sessions().clone(),
             digest: bank.digest(),
-            members: bank.disks().clone(),
+            disks: bank.disks().clone(),
+            lineup: bank.lineup().cloned(),
             counted_clusters: bank.ledger().joined_clusters(),
             founders: bank.ledger().map().founders(),
             lineage: StateLineage::of(bank.applied(), bank.digest()),

@@ -7,6 +7,10 @@
 //! W2). Votes matter even without damage: decisions are written later than votes, so after `kill
 //! -9` of all servers no disk has the last decisions.
 //!
+//! Only the members of a slot's epoch have votes for it (M5). A switch that is found among the
+//! votes may have been decided, and the new members may have gone on since. The next slot therefore
+//! needs a majority of the new members, even if no disk knows of their epoch.
+//!
 //! If disks contradict each other, reading fails, because nothing shows which of them is right.
 
 use std::fmt::Display;
@@ -15,11 +19,12 @@ use std::rc::Rc;
 use super::base::Base;
 use super::server_log::OpenedServerLog;
 use super::values::{DecidedValues, ValueChunk};
+use super::voters::Voters;
 use super::{AssembledLog, DiskSource, ReadOptions};
 use crate::bank::named::Anchor;
 use crate::bank::{Bank, SlotEffects, command};
-use crate::base::config::Topology;
-use crate::base::types::{NodeId, Rejoined, ShardId, Slot, SnapshotInfo, Value};
+use crate::base::config::{Lineup, Topology};
+use crate::base::types::{NodeId, ShardId, Slot, SnapshotInfo, Value};
 use crate::base::vec_map::VecMap;
 use crate::operate::backup::spool::Spool;
 use crate::paxos::choose;
@@ -27,6 +32,7 @@ use crate::paxos::message::Promise;
 use crate::shard::drive;
 use crate::shard::witness::Memory;
 use crate::terminal::exit::CommandError;
+use crate::terminal::print::layout::joined;
 use crate::wal::{DirectoryIdentity, Disk, StorageError};
 
 /// The maximum number of ranges of lost slots that a message lists.
@@ -40,6 +46,8 @@ pub(super) struct ClusterDisks<'a, D: Disk> {
     topology: Topology,
     shard: ShardId,
     disks: Vec<OpenedServerLog<'a, D>>,
+    /// The latest lineup that is known from elsewhere, such as a configuration.
+    pub expected: Option<Lineup>,
     /// Whether any single disk is accepted as a quorum, even one that may not vote. Decided slots
     /// may then be missing.
     pub trusts_any: bool,
@@ -112,7 +120,8 @@ impl<'a, D: Disk> ClusterDisks<'a, D> {
             }
         }
         let fetched = FetchedLog { spool: Spool::new(options.scratch.as_deref()), ..FetchedLog::default() };
-        ClusterDisks { topology, shard, disks, trusts_any: false, faults, fetched }
+        let expected = options.lineups.get(shard).cloned();
+        ClusterDisks { topology, shard, disks, expected, trusts_any: false, faults, fetched }
     }
 
     /// Skips the slots that the state of the previous backup covers, if every disk either leads to
@@ -122,6 +131,8 @@ impl<'a, D: Disk> ClusterDisks<'a, D> {
     /// does either. `true` does not mean that slots are skipped.
     pub(super) fn continue_from(&mut self, previous: &Rc<Base>) -> bool {
         let has_newer = |disk: &OpenedServerLog<'_, D>| disk.snapshot_slot() > previous.lineage.snapshot;
+        // M5: if the state ends with votes for a switch, the old members must vouch for them again.
+        let is_in_known_epoch = Voters::after(previous, self.topology).epoch() <= self.promised_epoch();
         let mut matching = Vec::new();
         let mut others = Vec::new();
         for disk in &mut self.disks {
@@ -129,7 +140,8 @@ impl<'a, D: Disk> ClusterDisks<'a, D> {
         }
         let has_decided = |disk: &OpenedServerLog<'_, D>| disk.promise.known_decided() >= previous.applied();
         // The state may end with votes, which a disk with a newer snapshot may have overruled.
-        let is_chosen = others.is_empty() || matching.iter().any(|disk| has_decided(disk));
+        let is_chosen =
+            others.is_empty() && is_in_known_epoch || matching.iter().any(|disk| has_decided(disk));
         if is_chosen && others.iter().all(|disk| has_newer(disk) && has_decided(disk)) {
             for disk in &mut matching {
                 disk.previous = Some(previous.clone());
@@ -142,9 +154,9 @@ impl<'a, D: Disk> ClusterDisks<'a, D> {
     ///
     /// # Errors
     ///
-    /// The disks contradict each other, or the voting disks are not a majority.
+    /// The disks contradict each other, or the voting disks are not a majority of the latest
+    /// members.
     pub(crate) fn read(&mut self, newest: Slot) -> Result<AssembledLog, CommandError> {
-        self.check_majority(self.disks.len())?;
         let decided = self.compare(newest)?;
         self.follow(decided.base, newest)
     }
@@ -163,7 +175,7 @@ impl<'a, D: Disk> ClusterDisks<'a, D> {
     /// Builds the log after `base` from decided values and votes, up to the first gap.
     fn follow(&self, base: Rc<Base>, newest: Slot) -> Result<AssembledLog, CommandError> {
         let decided = &self.fetched.values;
-        let mut members = base.members.clone();
+        let mut voters = Voters::after(&base, self.topology);
         let known = self.last_decided();
         let mut log = AssembledLog::new(self.shard, base, known);
         loop {
@@ -171,40 +183,75 @@ impl<'a, D: Disk> ClusterDisks<'a, D> {
             let found = match decided.chunk_from(next) {
                 Some((_, chunk)) => chunk,
                 None => {
-                    let promises = self.voting_promises(&members, log.last());
+                    let promises = self.voting_promises(&voters, log.last());
                     if next > known {
-                        self.check_majority(promises.len())?;
+                        self.check_majority(&voters, promises.len())?;
                     }
-                    let (votes, first_unvouched) = choose(&promises, log.last(), self.quorum());
+                    let (votes, first_unvouched) = choose(&promises, log.last(), self.quorum(&voters));
                     let vouched = (next.0..first_unvouched.map_or(u64::MAX, |slot| slot.0)).map(Slot);
                     let open = vouched.take_while(|slot| decided.chunk_from(*slot).is_none());
-                    let chosen: Vec<Value> =
+                    let mut chosen: Vec<Value> =
                         open.map_while(|slot| Some(votes.get(&slot)?.1.clone())).collect();
                     if chosen.is_empty() {
                         log.lost = match next <= known {
                             true => Some(self.describe_lost(next, known, newest)?),
                             false => (first_unvouched == Some(next)).then(|| self.describe_unvouched(next)),
                         };
+                        self.check_members(&voters, &log)?;
                         return Ok(log);
+                    }
+
+                    // M5: the slots after a lineup may have other voters.
+                    if let Some(index) = chosen.iter().position(|value| !command::lineups(value).is_empty()) {
+                        chosen.truncate(index + 1);
                     }
                     ValueChunk::from(chosen)
                 }
             };
-            members.extend(found.read()?.iter().flat_map(command::rejoined));
+            for value in &found.read()? {
+                voters.apply(value);
+            }
             log.values.push(found);
         }
     }
 
-    fn check_majority(&self, found: usize) -> Result<(), CommandError> {
-        if found >= self.quorum() {
+    /// Checks that the `voters` at the end of `log` are the latest ones that anything knows of, and
+    /// that a majority of them is here (M5).
+    fn check_members(&self, voters: &Voters, log: &AssembledLog) -> Result<(), CommandError> {
+        let expected = self.expected.as_ref().filter(|lineup| lineup.epoch > voters.epoch());
+        if expected.is_none() && self.promised_epoch() <= voters.epoch() {
+            let present = self.disks.iter().filter(|disk| self.trusts_any || voters.has_member(disk.server));
+            return self.check_majority(voters, present.count());
+        }
+        // Such a log is known to be incomplete anyway.
+        if self.trusts_any || log.lost.is_some() {
+            return Ok(());
+        }
+
+        let members = expected.map_or("its present servers".into(), |lineup| joined(&lineup.members));
+        Err(CommandError::failure(format!(
+            "{}: these directories end at slot {}, before the servers of the cluster changed, so they are stale; name \
+             the latest directories of {members}",
+            self.shard,
+            log.last()
+        )))
+    }
+
+    /// The latest epoch that a disk has promised. The switch to it is decided (M3).
+    fn promised_epoch(&self) -> u32 {
+        self.disks.iter().map(|disk| disk.promise.ballot.epoch()).max().unwrap_or(0)
+    }
+
+    fn check_majority(&self, voters: &Voters, found: usize) -> Result<(), CommandError> {
+        if found >= self.quorum(voters) {
             Ok(())
         } else {
-            require_majority(&self.topology, self.shard, found, &self.faults)
+            voters.require_majority(self.shard, found, &self.faults)
         }
     }
 
-    fn quorum(&self) -> usize {
-        if self.trusts_any { 1 } else { self.topology.roster().founding_majority() }
+    fn quorum(&self, voters: &Voters) -> usize {
+        if self.trusts_any { 1 } else { voters.majority() }
     }
 
     /// The last slot that any disk knows to be decided.
@@ -220,10 +267,12 @@ impl<'a, D: Disk> ClusterDisks<'a, D> {
     /// Returns the promises of the disks that may vote on the slots after `decided`. A disk is
     /// excluded if a vote shows that it was replaced, even if no disk knows that slot to be decided
     /// (W3).
-    fn voting_promises(&self, members: &VecMap<NodeId, Rejoined>, decided: Slot) -> VecMap<NodeId, Promise> {
-        let voters = self.disks.iter().filter(|disk| self.trusts_any || disk.may_vote(members));
-        let mut promises: VecMap<_, _> = voters.map(|disk| (disk.server, disk.promise.clone())).collect();
-        let (votes, _) = choose(&promises, decided, self.topology.roster().founding_majority());
+    fn voting_promises(&self, voters: &Voters, decided: Slot) -> VecMap<NodeId, Promise> {
+        let has_vote =
+            |disk: &OpenedServerLog<'_, D>| voters.has_member(disk.server) && disk.may_vote(&voters.admitted);
+        let voting = self.disks.iter().filter(|disk| self.trusts_any || has_vote(disk));
+        let mut promises: VecMap<_, _> = voting.map(|disk| (disk.server, disk.promise.clone())).collect();
+        let (votes, _) = choose(&promises, decided, voters.majority());
         for (server, known) in votes.values().flat_map(|(_, value)| command::rejoined(value)) {
             promises.retain(|of, promise| {
                 self.trusts_any || *of != server || promise.incarnation == known.incarnation
@@ -437,23 +486,4 @@ fn contradiction_error(shard: ShardId, one: &str, other: &str, what: impl Displa
         "{shard}: {one} and {other} contradict each other: {what}; one of them was restored from a backup or from \
          an older copy, so use only the directories with which the bank last ran"
     ))
-}
-
-/// Checks that `found` disks are a majority of the cluster. `faults` go into the error, to explain
-/// why there are not more.
-pub(super) fn require_majority(
-    topology: &Topology,
-    shard: ShardId,
-    found: usize,
-    faults: &[String],
-) -> Result<(), CommandError> {
-    if found >= topology.roster().founding_majority() {
-        return Ok(());
-    }
-    let all = topology.servers_per_cluster;
-    let why = if faults.is_empty() { String::new() } else { format!(" ({})", faults.join("; ")) };
-    Err(CommandError::failure(format!(
-        "{shard}: {found} of {all} voting servers were found, but a majority is needed to find all decided slots{why}; a \
-         directory that waits for its readmission has no vote"
-    )))
 }

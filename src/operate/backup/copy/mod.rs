@@ -27,6 +27,7 @@ pub(crate) mod remains;
 mod server_log;
 mod shard_log;
 mod values;
+mod voters;
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -35,14 +36,15 @@ use std::rc::Rc;
 use std::time::Duration;
 
 pub(super) use self::base::{Base, StateLineage};
-use self::cluster::{ClusterDisks, FetchedLog, IdentifiedDisk, require_majority};
+use self::cluster::{ClusterDisks, FetchedLog, IdentifiedDisk};
 pub(super) use self::growth::counted_clusters;
 use self::growth::{GrowthStage, MissingStep};
 use self::shard_log::{AssembledLog, ReplayTrace, ReplayedState};
+use self::voters::Voters;
 use crate::bank::command::Command;
 use crate::bank::named::Anchor;
 use crate::bank::{Bank, TxnStatus};
-use crate::base::config::Topology;
+use crate::base::config::{Lineups, Topology};
 use crate::base::types::{NodeId, Session, ShardId, Slot, TxnId};
 use crate::base::vec_map::VecMap;
 use crate::operate::backup::currencies;
@@ -62,9 +64,12 @@ pub struct DiskSource<F> {
     pub open: F,
 }
 
-/// Optional settings with which [`read`] saves memory and network traffic.
+/// What [`read`] knows beforehand, and the settings with which it saves memory and network traffic.
 #[derive(Default)]
 pub(super) struct ReadOptions {
+    /// The lineups that were known as decided before the read. The logs must reach their epochs
+    /// (M5).
+    pub lineups: Lineups,
     /// The directory for temporary files. Without one, the logs stay in memory.
     pub scratch: Option<PathBuf>,
     /// The servers that read their logs themselves, each with a function that queries it. The
@@ -112,8 +117,9 @@ pub(super) fn read<D: Disk, F: Fn() -> D>(
 ) -> Result<BackupStates, CommandError> {
     let GroupedDirs { identity: DirectoryIdentity { cluster_id, topology, .. }, shards, unidentified } =
         group_by_shard(sources)?;
-    for shard in topology.roster().shards() {
-        require_majority(&topology, shard, shards.get(&shard).map_or(0, Vec::len), &unidentified)?;
+    // Only its log can tell how many directories a cluster needs.
+    for shard in topology.roster().shards().filter(|shard| !shards.contains_key(shard)) {
+        Voters::new(topology, options.lineups.get(shard)).require_majority(shard, 0, &unidentified)?;
     }
     let previous: VecMap<_, _> =
         options.previous.iter().map(|(shard, base)| (*shard, (base.applied(), base.digest))).collect();
@@ -135,7 +141,10 @@ pub(super) fn read<D: Disk, F: Fn() -> D>(
         let read = read.and_then(|(logs, faults)| Ok((state_of(&topology, &logs)?, logs, faults)));
         let (Consistent { banks, traces, unfinished }, logs, mut faults) = match read {
             Ok(read) => read,
-            Err(e) if attempt == ATTEMPTS => return Err(e),
+            Err(e) if attempt == ATTEMPTS && unidentified.is_empty() => return Err(e),
+            Err(e) if attempt == ATTEMPTS => {
+                return Err(CommandError::failure(format!("{} ({})", e.message, unidentified.join("; "))));
+            }
             Err(_) => continue,
         };
         let ends: Vec<Slot> = logs.iter().map(AssembledLog::last).collect();
@@ -208,8 +217,7 @@ pub(crate) fn contradictions<D: Disk, F: Fn() -> D>(sources: &[DiskSource<F>]) -
     let mut clusters: VecMap<_, Vec<IdentifiedDisk<'_, F>>> = VecMap::new();
     for source in sources {
         if let Ok((identity, _)) = read_identity(&(source.open)()) {
-            let shard = identity.topology.roster().shard_of(identity.server);
-            let dirs = clusters.entry((identity.cluster_id, shard)).or_default();
+            let dirs = clusters.entry((identity.cluster_id, identity.shard)).or_default();
             if dirs.first().is_none_or(|(first, _)| first.topology == identity.topology) {
                 dirs.push((identity, source));
             }
@@ -251,7 +259,7 @@ fn group_by_shard<D: Disk, F: Fn() -> D>(
             let message = format!("{} and {whose} belong to different banks", source.name);
             return Err(CommandError::failure(message));
         }
-        let servers = shards.entry(identity.topology.roster().shard_of(identity.server)).or_default();
+        let servers = shards.entry(identity.shard).or_default();
         if let Some((_, other)) = servers.iter().find(|(known, _)| known.server == identity.server) {
             let message = format!("{} and {} both belong to {}", source.name, other.name, identity.server);
             return Err(CommandError::failure(message));

@@ -190,17 +190,17 @@ impl<'a, D: Disk> OpenedServerLog<'a, D> {
         gaps.find(|(first, last)| (*first..=*last).contains(&slot)).map_or(slot, |(_, last)| *last).next()
     }
 
-    /// Whether the disk may vote in a cluster with these `members` (W3). A disk that was never
-    /// admitted may not, and neither may one that was replaced. For a disk that founds the bank,
-    /// its own vote for slot 1 may be the only evidence.
-    pub(super) fn may_vote(&self, members: &VecMap<NodeId, Rejoined>) -> bool {
+    /// Whether the disk may vote in a cluster that has `admitted` these disks (W3). A disk that was
+    /// never admitted may not, and neither may one that was replaced. For a disk that founds the
+    /// bank, its own vote for slot 1 may be the only evidence.
+    pub(super) fn may_vote(&self, admitted: &VecMap<NodeId, Rejoined>) -> bool {
         let is_mine = |known: &Rejoined| known.incarnation == self.promise.incarnation;
         let founds = || {
             let first = self.promise.remembered_votes().filter(|(slot, ..)| *slot == Slot(1));
-            let mut admitted = first.flat_map(|(_, _, value)| command::rejoined(value));
-            admitted.any(|(server, known)| server == self.server && is_mine(&known))
+            let mut founders = first.flat_map(|(_, _, value)| command::rejoined(value));
+            founders.any(|(server, known)| server == self.server && is_mine(&known))
         };
-        members.get(&self.server).map_or_else(|| self.promise.voter || founds(), is_mine)
+        admitted.get(&self.server).map_or_else(|| self.promise.voter || founds(), is_mine)
     }
 }
 

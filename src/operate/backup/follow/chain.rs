@@ -58,10 +58,11 @@ pub(super) enum Verdict {
 }
 
 impl Chain {
-    pub(super) fn new(shard: ShardId, majority: usize, start: Anchor) -> Chain {
+    /// Creates a chain in which nothing counts until it knows the members.
+    pub(super) fn new(shard: ShardId, start: Anchor) -> Chain {
         Chain {
             shard,
-            majority,
+            majority: usize::MAX,
             vouched: start,
             end: start,
             witnesses: VecMap::new(),
@@ -70,6 +71,15 @@ impl Chain {
             suspects: BTreeSet::new(),
             forks: VecMap::new(),
         }
+    }
+
+    /// Forgets what all servers but `members` have claimed or sent wrongly, and needs a majority of
+    /// these from now on (M5).
+    pub(super) fn set_members(&mut self, members: &BTreeSet<NodeId>) {
+        self.majority = members.len() / 2 + 1;
+        self.witnesses.retain(|server, _| members.contains(server));
+        self.suspects.retain(|server| members.contains(server));
+        self.misfits.retain(|server| members.contains(server));
     }
 
     pub(super) fn end(&self) -> Anchor {

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use crossbeam::channel::{Receiver, Sender, bounded};
 
+use crate::base::config::Lineups;
 use crate::client::Bank;
 use crate::client::config_file::ClusterConfig;
 use crate::ledger::{Selection, Stamp};
@@ -27,6 +28,7 @@ pub(super) type Renewal = Receiver<Result<String, UpdateError>>;
 pub(super) fn renew(
     config: PathBuf,
     to: PathBuf,
+    known: Lineups,
     reports: bool,
     is_first: bool,
 ) -> Result<Renewal, CommandError> {
@@ -37,7 +39,7 @@ pub(super) fn renew(
         }
         let options = UpdateOptions { salvage: false, reports, verifies_all: false };
         // The command may have been stopped meanwhile.
-        let _ = send.send(update(&config, &to, options).map(|(text, _)| text));
+        let _ = send.send(update(&config, &to, &known, options).map(|(text, _)| text));
     };
     thread::Builder::new().name("renewal".into()).spawn(run).or_failure(NO_THREAD)?;
     Ok(result)

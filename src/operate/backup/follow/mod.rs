@@ -32,10 +32,12 @@ use crossbeam::channel::{Receiver, TryRecvError};
 use self::helpers::{Pacer, Renewal};
 use self::link::ServerLink;
 use self::rounds::BankFollower;
-use super::followed;
+use super::config_tables::with_servers;
 use super::manifest::{Manifest, find_manifest, transactions};
 use super::network::previous_manifest;
 use super::place::UpdateError;
+use super::{followed, members};
+use crate::base::config::Lineups;
 use crate::base::os::{durable, whole};
 use crate::base::types::ShardId;
 use crate::client::config_file::ClusterConfig;
@@ -105,19 +107,38 @@ impl From<io::Error> for Setback {
     }
 }
 
-/// The configuration of the bank, and the text of its file.
+/// The configuration of the bank, with the changes of servers that the command has learned.
 struct Settings {
     config: Arc<ClusterConfig>,
+    /// The text of the file.
     text: String,
+    /// That text with the servers of `config`, for a restore and for the next start.
+    current_text: String,
 }
 
 impl Settings {
     fn read(path: &Path) -> Result<Settings, CommandError> {
         let config = configuration::load(path)?.into();
-        Ok(Settings {
-            config,
-            text: whole::read_text(path, whole::CONFIGURATION).or_usage(cannot_be("read", path))?,
-        })
+        let text = whole::read_text(path, whole::CONFIGURATION).or_usage(cannot_be("read", path))?;
+        Ok(Settings { config, current_text: text.clone(), text })
+    }
+
+    /// Takes those of `lineups` that are newer than its own.
+    fn learn(&mut self, lineups: &Lineups) {
+        if !self.config.context.roster().learn(lineups) {
+            return;
+        }
+
+        let mut config = ClusterConfig::clone(&self.config);
+        config.context.learn(lineups);
+        // If the file cannot be rewritten, a restore still finds the servers in the images.
+        self.current_text = with_servers(&self.text, &config.context).unwrap_or_else(|_| self.text.clone());
+        self.config = config.into();
+    }
+
+    /// Takes the lineups that renewals, other backups and earlier followers have stored.
+    fn learn_from(&mut self, backup: &Path) {
+        self.learn(&members::in_backup(backup, self.config.context.cluster_id));
     }
 }
 
@@ -296,6 +317,7 @@ impl Follower<'_> {
     }
 
     fn open(&mut self) -> Result<(), Setback> {
+        self.settings.learn_from(&self.args.to);
         self.bank = Some(BankFollower::open(&self.args.to, &self.settings)?);
         self.is_pruned = false;
         if !std::mem::replace(&mut self.has_begun, true) {
@@ -314,6 +336,7 @@ impl Follower<'_> {
         if manifest != bank.manifest {
             previous_manifest(&self.settings.config, &self.args.to)?;
             bank.manifest = manifest;
+            self.settings.learn_from(&self.args.to);
             self.is_pruned = false;
             self.next_census = Instant::now();
         }
@@ -348,6 +371,7 @@ impl Follower<'_> {
         let Some(bank) = &mut self.bank else { return Ok(()) };
         let copied = bank.round(&self.settings, followed);
         self.current_at = bank.current_at;
+        self.settings.learn(&bank.reported_lineups());
 
         let Some(wall) = bank.wall() else {
             return copied.and(Err(time_stands_still(bank)));
@@ -384,12 +408,15 @@ impl Follower<'_> {
     }
 
     /// Tells the servers of a follower that cannot run rounds, so that their alert fires.
-    fn report_without_round(&self) {
+    fn report_without_round(&mut self) {
         let context = &self.settings.config.context;
         let followed = self.reported_time();
         let mut links = Vec::from_iter(context.roster().servers().map(ServerLink::new));
         // A server that is not reached keeps its older time.
-        each_at_once(&mut links, |link| link.head(context, followed, None).is_ok());
+        for head in each_at_once(&mut links, |link| link.head(context, followed, None)).into_iter().flatten()
+        {
+            self.settings.learn(&head.lineups);
+        }
     }
 
     /// Reads the configuration again if it has changed, or if the backup stands still, which new
@@ -403,9 +430,13 @@ impl Follower<'_> {
         }
 
         match Settings::read(&self.args.config) {
-            Ok(settings) => {
+            Ok(mut settings) => {
                 if settings.text != self.settings.text {
                     previous_manifest(&settings.config, &self.args.to)?;
+                }
+                let old = &self.settings.config.context;
+                if settings.config.context.cluster_id == old.cluster_id {
+                    settings.learn(&old.lineups);
                 }
                 self.settings = settings;
                 self.unusable_config = None;
@@ -441,7 +472,8 @@ impl Follower<'_> {
                 // reads the states, so that it fills the whole gap.
                 self.bank = None;
             }
-            self.renewal = helpers::renew(config.clone(), to.clone(), *reports, !self.has_begun).ok();
+            let known = self.settings.config.context.lineups.clone();
+            self.renewal = helpers::renew(config.clone(), to.clone(), known, *reports, !self.has_begun).ok();
         }
     }
 

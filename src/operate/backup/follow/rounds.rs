@@ -6,18 +6,18 @@ use std::path::{Path, PathBuf};
 use super::shard::ShardFollower;
 use super::{Setback, Settings, census, each_at_once};
 use crate::bank::named::Anchor;
-use crate::base::config::{Cut, Roster};
+use crate::base::config::{Cut, Lineups};
 use crate::base::types::ShardId;
 use crate::base::vec_map::VecMap;
 use crate::operate::backup::followed::{self, FollowedShard, Progress, Unjournaled};
 use crate::operate::backup::manifest::Manifest;
+use crate::operate::backup::members;
 use crate::terminal::exit::CommandError;
 
 /// The shards that have buckets, as far as they have been followed. After an error of the disk, it
 /// must be opened again.
 pub(super) struct BankFollower {
     backup: PathBuf,
-    roster: Roster,
     /// The manifest as of the last inspection.
     pub manifest: Manifest,
     shards: VecMap<ShardId, ShardFollower>,
@@ -53,18 +53,11 @@ impl BankFollower {
 
             let history = manifest.details.as_ref().and_then(|details| details.histories.get(shard.index()));
             let restoration = history.filter(|_| roster.has_shard(shard)).map(|history| history.restoration);
-            shards.insert(shard, ShardFollower::new(backup, roster.clone(), shard, progress, restoration)?);
+            shards.insert(shard, ShardFollower::new(backup, shard, progress, restoration)?);
         }
 
-        let mut follower = BankFollower {
-            backup: backup.into(),
-            roster,
-            manifest,
-            shards,
-            stored,
-            current_at: 0,
-            goal: None,
-        };
+        let mut follower =
+            BankFollower { backup: backup.into(), manifest, shards, stored, current_at: 0, goal: None };
         follower.store(settings)?;
         follower.current_at = follower.complete_until();
         Ok(follower)
@@ -110,6 +103,11 @@ impl BankFollower {
     pub(super) fn slowest(&self) -> ShardId {
         let slowest = self.shards.iter().min_by_key(|(_, shard)| shard.progress.settled);
         *slowest.expect("a bank has a shard").0
+    }
+
+    /// The latest lineups that the servers have reported in the last round.
+    pub(super) fn reported_lineups(&self) -> Lineups {
+        members::newest(self.shards.values().map(|shard| shard.reported.clone()))
     }
 
     pub(super) fn has_backlog(&self) -> bool {
@@ -206,8 +204,7 @@ impl BankFollower {
             let fork = fork.map(|fork| (parent, fork.position));
             let progress =
                 FollowedShard { end, settled: nanos, level, fork, unjournaled: Unjournaled::default() };
-            self.shards
-                .insert(child, ShardFollower::new(&self.backup, self.roster.clone(), child, progress, None)?);
+            self.shards.insert(child, ShardFollower::new(&self.backup, child, progress, None)?);
         }
         Ok(())
     }
@@ -221,10 +218,14 @@ impl BankFollower {
         }
 
         let shards = Vec::from_iter(self.shards.values().map(|shard| shard.progress));
-        let is_current = |stored: &Progress| stored.shards == shards && stored.configuration == settings.text;
+        let is_current =
+            |stored: &Progress| stored.shards == shards && stored.configuration == settings.current_text;
         if !self.stored.as_ref().is_some_and(is_current) {
-            let progress =
-                Progress::new(self.manifest.content.cluster_id.clone(), settings.text.clone(), shards);
+            let progress = Progress::new(
+                self.manifest.content.cluster_id.clone(),
+                settings.current_text.clone(),
+                shards,
+            );
             progress.write(&self.backup)?;
             self.stored = Some(progress);
         }

@@ -9,11 +9,12 @@ use std::time::{Duration, Instant};
 use super::chain::{Chain, Verdict};
 use super::link::ServerLink;
 use super::{Setback, each_at_once};
-use crate::base::config::{Cut, Roster};
+use crate::base::config::{Cut, Lineup, Lineups};
 use crate::base::types::ShardId;
 use crate::net::context::Context;
 use crate::operate::backup::followed::{Appender, FollowedShard};
 use crate::operate::backup::manifest::Manifest;
+use crate::operate::backup::members;
 use crate::operate::backup::network::refuse_to_replace;
 use crate::operate::backup::receipts::Continuity;
 use crate::terminal::print::layout::cluster;
@@ -29,7 +30,10 @@ const FETCH_TIME: Duration = Duration::from_millis(500);
 pub(super) struct ShardFollower {
     shard: ShardId,
     backup: PathBuf,
-    majority: usize,
+    /// The servers of the last round. Only its members count (M5).
+    lineup: Lineup,
+    /// The latest lineups that any server has reported in the last round.
+    pub reported: Lineups,
     /// The progress that a majority has confirmed. Each [`ShardFollower::round`] syncs its events.
     pub progress: FollowedShard,
     /// The cuts of this shard up to the end in `progress`.
@@ -50,7 +54,6 @@ pub(super) struct ShardFollower {
 impl ShardFollower {
     pub(super) fn new(
         backup: &Path,
-        roster: Roster,
         shard: ShardId,
         progress: FollowedShard,
         restoration: Option<u64>,
@@ -58,13 +61,14 @@ impl ShardFollower {
         Ok(ShardFollower {
             shard,
             backup: backup.into(),
-            majority: roster.founding_majority(),
+            lineup: Lineup::default(),
+            reported: Lineups::default(),
             progress,
             cuts: Vec::new(),
             restoration,
-            chain: Chain::new(shard, roster.founding_majority(), progress.end),
+            chain: Chain::new(shard, progress.end),
             appender: Appender::at(backup, shard, progress.end.position)?,
-            links: roster.with_clusters(shard.0).servers_of(shard).map(ServerLink::new).collect(),
+            links: Vec::new(),
             wall: None,
             settled_at_servers: 0,
             has_backlog: false,
@@ -89,7 +93,16 @@ impl ShardFollower {
             )));
         }
 
+        self.use_lineup(context.roster().lineup(self.shard));
         let answers = each_at_once(&mut self.links, |link| link.head(context, followed, manifest.place()));
+        self.reported = members::newest(answers.iter().flatten().map(|head| head.lineups.clone()));
+        if self.reported.get(self.shard).is_some_and(|reported| reported.epoch > self.lineup.epoch) {
+            return Err(Setback::Waiting(format!(
+                "the servers of {} have changed; if this lasts, give the command their configuration",
+                cluster(self.shard)
+            )));
+        }
+
         let heads = self.heads(answers)?;
         self.check_receipts(manifest)?;
 
@@ -98,13 +111,27 @@ impl ShardFollower {
         }
         let mut walls = Vec::from_iter(heads.iter().map(|(_, head)| head.wall));
         walls.sort_unstable_by_key(|wall| Reverse(*wall));
-        self.wall = walls[self.majority - 1];
+        self.wall = walls[self.lineup.majority() - 1];
         self.settled_at_servers = heads.iter().map(|(_, head)| head.settled).max().unwrap_or_default();
 
         let fetched = self.fetch(context, &heads);
         self.appender.sync()?;
         self.judge(manifest)?;
         fetched
+    }
+
+    /// Connects to the servers that `lineup` lists. One that is joining is asked too, because it
+    /// may soon be the only one that can tell of the switch.
+    fn use_lineup(&mut self, lineup: Lineup) {
+        self.links.retain(|link| lineup.is_listed(link.server));
+        let new = lineup.listed().into_iter().filter(|server| !self.lineup.is_listed(*server));
+        self.links.extend(new.map(ServerLink::new));
+        self.chain.set_members(&lineup.members);
+        self.lineup = lineup;
+    }
+
+    fn is_member(&self, link: &ServerLink) -> bool {
+        self.lineup.members.contains(&link.server)
     }
 
     /// Returns the claims of at least a majority with the indexes of their links, the longest
@@ -114,9 +141,12 @@ impl ShardFollower {
         answers: Vec<Result<JournalHead, AskError>>,
     ) -> Result<Vec<(usize, JournalHead)>, Setback> {
         let shard = self.shard;
-        let errors = Vec::from_iter(answers.iter().filter_map(|answer| answer.as_ref().err()));
+        let mut answers = Vec::from_iter(answers.into_iter().enumerate());
+        answers.retain(|(index, _)| self.is_member(&self.links[*index]));
+
+        let errors = Vec::from_iter(answers.iter().filter_map(|(_, answer)| answer.as_ref().err()));
         let of_other_bank = Vec::from_iter(errors.iter().filter(|error| error.is_of_other_bank()));
-        if let Some(error) = of_other_bank.get(self.majority - 1) {
+        if let Some(error) = of_other_bank.get(self.lineup.majority() - 1) {
             return Err(
                 self.foreign(format!("the servers of {} belong to another bank ({error})", cluster(shard)))
             );
@@ -124,15 +154,15 @@ impl ShardFollower {
 
         let is_restored =
             |head: &&JournalHead| self.restoration.is_some_and(|known| head.restoration > known);
-        if answers.iter().flatten().filter(is_restored).count() >= self.majority {
+        if answers.iter().flat_map(|(_, answer)| answer).filter(is_restored).count() >= self.lineup.majority()
+        {
             return Err(self.foreign("the bank has been restored or recovered since this backup"));
         }
 
         let why = errors.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ");
-        let answered =
-            answers.into_iter().enumerate().filter_map(|(index, answer)| Some((index, answer.ok()?)));
+        let answered = answers.into_iter().filter_map(|(index, answer)| Some((index, answer.ok()?)));
         let mut heads = Vec::from_iter(answered.filter(|(_, head)| !is_restored(&head)));
-        if heads.len() < self.majority {
+        if heads.len() < self.lineup.majority() {
             return Err(Setback::Waiting(format!("{shard} needs a majority of its servers ({why})")));
         }
         heads.sort_by_key(|(_, head)| Reverse(head.end.position));
@@ -143,7 +173,7 @@ impl ShardFollower {
     /// accounts and users (J6).
     fn check_receipts(&self, manifest: &Manifest) -> Result<(), Setback> {
         let Some((place, image)) = manifest.place().zip(manifest.image(self.shard)) else { return Ok(()) };
-        let receipts = self.links.iter().filter_map(ServerLink::receipt);
+        let receipts = self.links.iter().filter(|link| self.is_member(link)).filter_map(ServerLink::receipt);
         match Continuity::of(place.number, &image.disks, receipts) {
             Continuity::Continued | Continuity::Unknown => Ok(()),
             Continuity::RolledBack => Err(self.foreign(format_args!(
@@ -159,7 +189,7 @@ impl ShardFollower {
 
     /// Fetches and appends events, up to the position that a majority has reached.
     fn fetch(&mut self, context: &Context, heads: &[(usize, JournalHead)]) -> Result<(), Setback> {
-        let target = heads[self.majority - 1].1.end.position;
+        let target = heads[self.lineup.majority() - 1].1.end.position;
         if target < self.progress.end.position {
             return Err(Setback::Waiting(format!(
                 "most servers of {} have a shorter journal than the backup; they are starting, or run on older copies",

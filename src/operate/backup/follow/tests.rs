@@ -27,7 +27,9 @@ fn end_of(journal: &[u8]) -> Anchor {
 
 /// A chain that continues `start`.
 fn chain_after(start: &[u8]) -> Chain {
-    Chain::new(ShardId(1), 2, end_of(start))
+    let mut chain = Chain::new(ShardId(1), end_of(start));
+    chain.set_members(&SERVERS.into());
+    chain
 }
 
 /// Lets the servers claim their journals, and `source` send all of its own.
@@ -53,6 +55,24 @@ fn events_count_as_far_as_a_majority_has_them() {
     let mut chain = chain_after(&[]);
     assert_vouched(round(&mut chain, &[&long, &short, &middle], 0), &middle);
     assert_vouched(round(&mut chain, &[&long, &short, &long], 0), &long);
+}
+
+#[test]
+fn the_claims_of_an_old_majority_stop_counting() {
+    let events = journal(&[10]);
+    let head = JournalHead { end: end_of(&events), ..JournalHead::default() };
+    for members in [&[1, 2, 3, 4, 5][..], &[2, 3, 4]] {
+        let mut chain = chain_after(&[]);
+        for server in &SERVERS[..2] {
+            chain.claim(*server, &head);
+        }
+        chain.take(SERVERS[1], &events);
+        chain.set_members(&members.iter().copied().map(NodeId).collect());
+        assert_matches!(chain.judge(), Verdict::Open, "M5: {members:?}");
+
+        chain.claim(NodeId(4), &head);
+        assert_vouched(chain.judge(), &events);
+    }
 }
 
 #[test]

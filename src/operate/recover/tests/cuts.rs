@@ -28,7 +28,7 @@ fn try_recover_with(bank: &Growing, failure: Option<bool>) -> Result<(Growing, S
     }
     let sources: Vec<_> =
         disks.iter().map(|disk| DiskSource { name: "S".into(), open: || disk.copy() }).collect();
-    let (identity, mut remains, _) = remains::read(&sources, &[])?;
+    let (identity, mut remains, _) = remains::read(&sources, &[], &Lineups::default())?;
     let journal = |shard, bank: &Bank, events| {
         if let Some(is_unavailable) =
             failure.filter(|_| !bank.ledger().has_buckets() && bank.ledger().head().position > 0)

@@ -11,7 +11,7 @@ use super::*;
 use crate::bank::command::{self, AttemptKey, Deadline, Intent, TxnRange, hash_contents};
 use crate::bank::named::JournalEvent;
 use crate::bank::{BlockResult, SlotEffects, TxnStatus, VoteNote};
-use crate::base::config::{Locks, Rules, Topology};
+use crate::base::config::{Lineups, Locks, Rules, Topology};
 use crate::base::types::{Ballot, NodeId, Origin, Record, Session, Slot, Transfer, Value};
 use crate::ledger::{Account, Amount, Limit, NamedTransfer, Request, Stamp};
 use crate::operate::audit::differences_in;
@@ -219,7 +219,7 @@ impl History {
         }
         let sources: Vec<_> =
             disks.iter().map(|disk| DiskSource { name: "S".into(), open: || disk.copy() }).collect();
-        let (identity, mut remains, _) = remains::read(&sources, &[])?;
+        let (identity, mut remains, _) = remains::read(&sources, &[], &Lineups::default())?;
         let journal = |shard, bank: &Bank, events| {
             assemble_journal(&[], &[], shard, bank.ledger().head(), events)
                 .map_err(|lost| NoJournal::of(shard, &lost))

@@ -81,6 +81,7 @@ impl History {
             cluster_id: format!("{:032x}", 7),
             made_at: None,
             followed: None,
+            lineups: Lineups::default(),
             banks: self.banks.clone(),
             decided: decided.iter().map(|bank| (bank.applied(), bank.ledger().head())).collect(),
         }
@@ -99,7 +100,7 @@ impl History {
             .chain(disks)
             .map(|disk| DiskSource { name: "S".into(), open: || disk.copy() })
             .collect();
-        let (identity, mut remains, _) = remains::read(&sources, backups)?;
+        let (identity, mut remains, _) = remains::read(&sources, backups, &Lineups::default())?;
         let journal = |shard, bank: &Bank, _| {
             let events = vec![self.replay(shard, bank.applied().0 as usize).1];
             assemble_journal(&[], &[], shard, bank.ledger().head(), events)

@@ -8,12 +8,13 @@ mod backups;
 use std::collections::BTreeSet;
 
 use super::cluster::{ClusterDisks, JournalEnd};
+use super::voters::Voters;
 use super::{AssembledLog, DiskSource, GroupedDirs, check_origins, group_by_shard, remembered};
 use crate::bank::named::Anchor;
 use crate::bank::numbered::commit_list;
 use crate::bank::numbered::commit_list::WithFingerprint;
 use crate::bank::{Bank, SlotEffects};
-use crate::base::config::Topology;
+use crate::base::config::{Lineups, Topology};
 use crate::base::types::{NodeId, ShardId, Slot, Value};
 use crate::operate::backup::GivenBackup;
 use crate::operate::reconcile::Survivor;
@@ -27,6 +28,8 @@ pub(crate) struct Remains {
     log: AssembledLog,
     /// The servers whose directories were found.
     servers: Vec<NodeId>,
+    /// The members of a cluster that has changed, whose directories were not found (M5).
+    pub absent_members: Vec<NodeId>,
     /// The name of the backup from whose state the log starts, if the directories do not lead to
     /// that state.
     backup: Option<String>,
@@ -58,6 +61,7 @@ impl Remains {
         Remains {
             log: AssembledLog::of(shard, Bank::new(topology, shard), Slot::ZERO),
             servers: Vec::new(),
+            absent_members: Vec::new(),
             backup: None,
             is_complete: false,
             known: Slot::ZERO,
@@ -84,6 +88,19 @@ impl Remains {
         let (bank, trace) = self.log.at(self.last())?;
         let events = trace.events.tail;
         Ok((Survivor { bank, is_complete: self.is_complete }, events))
+    }
+
+    /// Sets [`Remains::absent_members`] by the later of the log's last lineup and the `known` one.
+    fn find_absent_members(&mut self, topology: Topology, known: &Lineups) -> Result<(), CommandError> {
+        let mut voters = Voters::after(&self.log.base, topology);
+        for value in self.log.values.iter() {
+            voters.apply(&value?);
+        }
+
+        let latest = voters.lineup.iter().chain(known.get(self.shard())).max_by_key(|lineup| lineup.version);
+        let members = latest.filter(|lineup| lineup.epoch > 0).into_iter().flat_map(|lineup| &lineup.members);
+        self.absent_members = members.copied().filter(|member| !self.servers.contains(member)).collect();
+        Ok(())
     }
 
     /// Returns the first slot that the disks add after a backup, if the log starts from a backup
@@ -191,7 +208,7 @@ impl Remains {
 }
 
 /// Returns the identity of any one directory, the remains of all shards, and the faults of
-/// individual disks.
+/// individual disks. A shard is complete only if it reaches the epoch of its lineup in `lineups`.
 ///
 /// # Errors
 ///
@@ -200,6 +217,7 @@ impl Remains {
 pub(crate) fn read<D: Disk, F: Fn() -> D>(
     sources: &[DiskSource<F>],
     backups: &[GivenBackup],
+    lineups: &Lineups,
 ) -> Result<(DirectoryIdentity, Vec<Remains>, Vec<String>), CommandError> {
     let GroupedDirs { identity, shards, unidentified: mut faults } = group_by_shard(sources)?;
     let topology = identity.topology;
@@ -219,6 +237,7 @@ pub(crate) fn read<D: Disk, F: Fn() -> D>(
     for shard in topology.roster().with_clusters(known.max().unwrap_or_default()).shards() {
         let dirs = shards.get(&shard).map_or(&[][..], Vec::as_slice);
         let mut cluster = ClusterDisks::open(topology, shard, dirs);
+        cluster.expected = lineups.get(shard).cloned();
         let complete = cluster.read(Slot(u64::MAX)).ok().filter(|log| log.lost.is_none());
         cluster.trusts_any = complete.is_none();
         let journal_ends = cluster.compare(Slot(u64::MAX))?.lagging;
@@ -245,6 +264,7 @@ pub(crate) fn read<D: Disk, F: Fn() -> D>(
         remains.remembered = remains.remembered.max(remembered(remains.shard(), &memories));
         remains.is_complete &= remains.remembered <= remains.last();
         remains.add_backups(&mut cluster, backups)?;
+        remains.find_absent_members(topology, lineups)?;
         // G10: only a founding shard must have a state. Before its cut, an added shard has nothing
         // that its parent's journal lacks.
         if remains.last() == Slot::ZERO && topology.roster().has_shard(remains.shard()) {

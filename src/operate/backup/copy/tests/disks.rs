@@ -36,24 +36,23 @@ pub(super) fn disk_from(
     start: Option<&Bank>,
     records: &[Record],
 ) -> MemDisk {
-    let disk = MemDisk::new();
     let server = NodeId(server);
-    let incarnation = server.0.into();
     let identity = DirectoryIdentity {
         cluster_id: 7,
         topology,
         server,
         shard: topology.roster().shard_of(server),
-        incarnation,
+        incarnation: server.0.into(),
         origin: Origin::Founder,
     };
+    disk_with(identity, start, records)
+}
+
+pub(super) fn disk_with(identity: DirectoryIdentity, start: Option<&Bank>, records: &[Record]) -> MemDisk {
+    let disk = MemDisk::new();
     let mut wal = Wal::format(disk.clone(), identity, 1 << 16).expect("format");
     if let Some(bank) = start {
-        let image = VerifiedImage::new(
-            bank.image(limits::PIECE_BYTES),
-            &topology,
-            topology.roster().shard_of(server),
-        );
+        let image = VerifiedImage::new(bank.image(limits::PIECE_BYTES), &identity.topology, identity.shard);
         wal.begin_snapshot(Box::new(image), true).expect("a snapshot");
         while wal.has_work() {
             wal.prepare_ahead().expect("a snapshot");

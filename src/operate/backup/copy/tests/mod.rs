@@ -3,6 +3,7 @@
 
 mod disks;
 mod ledger;
+mod members;
 mod splits;
 mod traffic;
 
