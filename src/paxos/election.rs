@@ -187,6 +187,11 @@ impl Replica {
     /// Gives up a ballot, because an acceptor has promised a higher one.
     pub(super) fn on_refuse(&mut self, now: Time, from: NodeId, m: Refuse, out: &mut Output) {
         self.hear_ballot(now, from, m.promised, out);
+        // M3: the sender may have lost the switch, which the old members must then decide again.
+        // This ballot ends when the switch arrives, or when no majority answers.
+        if m.promised.epoch() > self.lineup().epoch {
+            return;
+        }
         if m.ballot != self.promised || m.promised <= m.ballot {
             return;
         }

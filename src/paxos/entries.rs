@@ -102,7 +102,8 @@ impl Replica {
 
     fn feed_of(&mut self, server: NodeId) -> Option<&mut LearnerFeed> {
         let Role::Leader(leader) = &mut self.role else { return None };
-        leader.progress_of(server).feed.0.as_mut()
+        // The server may have retired while its entries were read from disk.
+        leader.progress.get_mut(&server)?.feed.0.as_mut()
     }
 
     pub(super) fn on_fetch(&mut self, now: Time, from: NodeId, m: Fetch, out: &mut Output) {

@@ -187,6 +187,8 @@ impl Replica {
         if start > self.promised {
             self.promise_implicitly(now, start, out);
         }
+        // Clients now miss a leader, and must not make this server depose the successor.
+        self.election.yield_until(now + self.timeouts.election());
         match successor {
             Some(successor) if successor == self.me => self.campaign(now, out),
             Some(successor) => out.now.push((successor, Message::Resign { ballot: start })),

@@ -3,6 +3,7 @@
 mod absence;
 mod alone;
 mod direction;
+mod epochs;
 mod founding;
 mod leadership_transfer;
 mod rejoin;
