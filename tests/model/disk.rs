@@ -17,6 +17,8 @@ pub struct Kept {
     pub promised: Ballot,
     pub decided: Slot,
     pub noted: Slot,
+    /// Whether the disk votes only after a `Rejoin`.
+    is_replacement: bool,
     /// The latest values of slots 1, 2, …
     values: Vec<(Ballot, Value)>,
 }
@@ -74,7 +76,7 @@ impl Kept {
             .collect();
         RecoveredLog {
             incarnation: Incarnation(1),
-            origin: Origin::Founder,
+            origin: if self.is_replacement { Origin::Replacement } else { Origin::Founder },
             founding_level: HIGHEST_LEVEL,
             promised: self.promised,
             decided: self.decided,
@@ -116,6 +118,12 @@ impl ModelLog {
         let values = vec![(Ballot::default(), value)];
         let durable = Kept { decided: slot, noted: slot, values, ..Kept::default() };
         ModelLog { known: slot, durable, ..ModelLog::default() }
+    }
+
+    /// The same log on a disk that is none of the founders'.
+    pub fn on_new_disk(mut self) -> ModelLog {
+        self.durable.is_replacement = true;
+        self
     }
 
     /// The log after a restart.

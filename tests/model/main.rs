@@ -26,7 +26,8 @@
 //! Every log begins with a decided slot that brings the newest rules and shared locks.
 //!
 //! [`shared_locks`], [`once`], [`same_session`], [`pipeline`] and [`stamps`] are models of their
-//! own, for rules that need two transactions. They use the same servers.
+//! own, for rules that need two transactions. So is [`changes`], in which a cluster gets other
+//! members. They use the same servers.
 //!
 //! # Not covered
 //!
@@ -54,6 +55,7 @@
 //! * Recovery between replicated shards with changes of leader. The last configurations stop
 //!   where the coordinator has died, and the simulator continues from there.
 
+mod changes;
 mod check;
 mod disk;
 mod node;
@@ -81,6 +83,7 @@ use state::{Bounds, Budget};
 const S1: NodeId = NodeId(1);
 const S2: NodeId = NodeId(2);
 const S3: NodeId = NodeId(3);
+const S4: NodeId = NodeId(4);
 const S5: NodeId = NodeId(5);
 
 /// The syncs at which a turn may end. A campaign that is won at once has two of them.

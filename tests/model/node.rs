@@ -114,6 +114,11 @@ impl Node {
         Node::restore(config, ModelLog::with_decided(newest_rules()), Time::default(), 0)
     }
 
+    /// Starts a server that joins a cluster, and has copied the newest rules so far.
+    pub fn join(config: ServerConfig) -> Node {
+        Node::restore(config, ModelLog::with_decided(newest_rules()).on_new_disk(), Time::default(), 0)
+    }
+
     /// Starts a server that is its whole cluster, and waits until it leads.
     pub fn leader(id: NodeId, topology: Topology) -> Node {
         let config = ServerConfig { timeouts: super::timeouts(), ..ServerConfig::new(id, topology) };
@@ -128,21 +133,21 @@ impl Node {
     /// Drops the memory and restores the server from its disk.
     pub fn restart(&mut self, topology: Topology, timeouts: Timeouts) {
         let log = self.log.reopen();
-        let config = ServerConfig { timeouts, ..ServerConfig::new(self.shard.id(), topology) };
+        let roster = self.shard.roster().clone();
+        let config = ServerConfig { timeouts, roster, ..ServerConfig::new(self.shard.id(), topology) };
         *self = Node::restore(config, log, self.clock, self.life + 1);
     }
 
     fn restore(config: ServerConfig, mut log: ModelLog, clock: Time, life: u8) -> Node {
         let recovered = log.durable().recovered();
         let id = config.server;
-        let topology = config.topology;
+        let roster = config.roster.clone();
         let shard = drive::restore(config, clock, 0, &mut log, recovered)
             .expect("a disk of the model can always be read");
         assert_eq!(shard.bank().rules().level, HIGHEST_LEVEL, "the model checks the rules that ship");
         let mut node = Node { shard, log, clock, life };
         // Connections to other clusters open at once and never fail.
-        let own = topology.roster().shard_of(id);
-        let others = topology.roster().servers().filter(|server| topology.roster().shard_of(*server) != own);
+        let others = roster.servers().filter(|server| !roster.same_cluster(*server, id));
         let connected = others.map(|server| Input::Remote(LinkEvent::Connected(server)));
         let turned = node.turn(connected.collect(), None);
         assert!(turned.sent.is_empty(), "a server that starts has nothing to say: {:?}", turned.sent);
