@@ -10,6 +10,7 @@ mod cluster;
 mod digests;
 mod golden;
 mod history;
+mod lineups;
 mod narrow_link;
 mod net;
 mod planted_bugs;
