@@ -68,7 +68,7 @@ run() (
 shows_failure() {
     case $1 in
         seed) grep -q '^repeat it with: ' "$2" && ! grep -q '^the repeated run ended differently' "$2" ;;
-        model) grep -q -E "broken: |\b[PBTL][0-9]: " <(grep -A 9 'panicked at' "$2") ;;
+        model) grep -q -E "broken: |\b[PBTLM][0-9]: " <(grep -A 9 'panicked at' "$2") ;;
         *) grep -q '^test result: FAILED' "$2" ;;
     esac
 }
