@@ -166,7 +166,7 @@ enum Command {
     Split(growth::Split),
     /// Change the number of servers in a cluster while it runs.
     Resize(resize::Resize),
-    /// Put a new server in the place of another while the bank runs.
+    /// Swap a server for a new one while the bank runs.
     Replace(resize::Replace),
     /// Move money and read balances in a running bank.
     #[command(override_usage = "bank client [BANK | --config <BANK>] [COMMAND]")]

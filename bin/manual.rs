@@ -16,7 +16,7 @@ const GROUPS: [(&str, &[&str]); 7] = [
     ("Try", &["demo", "run", "bench"]),
     ("Use", &["init", "up", "down", "client", "import", "export", "status"]),
     ("Operate", &["node", "found", "restart", "lead", "raise-level", "cert", "user"]),
-    ("Grow", &["grow", "add", "split"]),
+    ("Grow", &["grow", "add", "split", "resize", "replace"]),
     ("Protect", &["audit", "backup", "restore", "recover"]),
     ("Inspect", &["log", "wal", "sim"]),
     ("Set up", &["man", "completions"]),
@@ -24,6 +24,9 @@ const GROUPS: [(&str, &[&str]); 7] = [
 
 /// Gives `bank` a help that lists its commands in groups, which clap cannot do by itself.
 pub fn grouped(command: clap::Command) -> clap::Command {
+    let is_grouped = |name| GROUPS.iter().any(|(_, names)| names.contains(&name));
+    debug_assert!(command.get_subcommands().all(|one| one.is_hide_set() || is_grouped(one.get_name())));
+
     let heading = command.get_styles().get_header();
     let literal = command.get_styles().get_literal();
     let mut help = "A fault-tolerant, sharded bank: Multi-Paxos and two-phase commit.\n".to_string();

@@ -103,7 +103,7 @@ pub struct Replace {
 impl Replace {
     pub fn run(self) -> Result<String, CommandError> {
         let (bank, server) = match &self.words[..] {
-            [server] => (None, server),
+            [server] if !configuration::locate(server.clone()).exists() => (None, server),
             [bank, server] if self.config.is_none() => (Some(configuration::locate(bank.clone())), server),
             _ => return Err(CommandError::usage("name one server, as in `bank replace mybank S4`")),
         };

@@ -176,7 +176,7 @@ fn attack(servers: &mut Servers, seed: u64, time: Duration) -> Result<ExitCode, 
     let records = load.end()?;
     servers.heal()?;
     for span in calm_changes {
-        let wait = load::record::longest_wait(&records, span);
+        let wait = resize::longest_wait(&records, span);
         println!("the longest request during a change of servers without faults: {} ms", wait.as_millis());
         if wait > resize::LONGEST_WAIT {
             missed.push(format!("{:?} for a request during a change of servers", resize::LONGEST_WAIT));

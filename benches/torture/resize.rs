@@ -8,6 +8,7 @@ use std::time::Duration;
 use shardpaxosbank::internal::sim::workload::SplitMix64;
 use shardpaxosbank::types::ShardId;
 
+use crate::load::record::Record;
 use crate::load::{Load, pause};
 use crate::servers::{SERVERS, Servers};
 use crate::{RECOVERED, net};
@@ -38,6 +39,15 @@ pub fn change(servers: &mut Servers, load: &Load, rng: &mut SplitMix64) -> Resul
     let begun = load.now();
     operate(servers, &["resize", "C1", "--servers", "3"], &[], |_| Ok(()))?;
     Ok([growth, begun..load.now()])
+}
+
+/// Returns the longest time from request to final answer among the requests that were open at some
+/// moment of `span`.
+pub fn longest_wait(records: &[Record], span: Range<u64>) -> Duration {
+    let entries = records.iter().flat_map(|record| &record.entries);
+    let waits = entries.filter_map(|entry| Some(entry.invoked..entry.answer?.0));
+    let within = waits.filter(|wait| wait.start < span.end && span.start < wait.end);
+    Duration::from_micros(within.map(|wait| wait.end - wait.start).max().unwrap_or(0))
 }
 
 /// Runs a command, starts the `joining` servers once it has listed them, and then does `harm`.

@@ -328,6 +328,7 @@ impl SteppedClient {
             |answer: &[u8]| io::Error::other(format!("a transfer has failed: {}", answer.escape_ascii()));
         if self.interface == Interface::Library {
             return match self.received.next_frame(limits::PEER_FRAME_BYTES).map_err(io::Error::other)? {
+                Some(frame) if frame.kind == kind::CAPABILITIES => Ok(Some(0)),
                 Some(frame) if frame.kind != kind::STAMPS => Err(refused(frame.payload)),
                 frame => Ok(frame.map(|frame| frame.payload.len() / size_of::<Stamped>())),
             };

@@ -181,8 +181,8 @@ fn prepare_run(args: &RunArgs, interrupt: Receiver<()>) -> Result<PreparedRun, C
     let config = args.config.as_deref().map(configuration::load).transpose()?;
     if config.as_ref().is_some_and(|config| !config.context.founding_clusters().lineups().is_empty()) {
         return Err(CommandError::usage(
-            "set files number the servers cluster by cluster, but those of this bank have changed; use `bank \
-             prompt`, or run the file on a bank of its own",
+            "set files number the servers cluster by cluster, but those of this bank have changed; use the \
+             prompt of `bank client`, or run the file on a bank of its own",
         ));
     }
     let bytes = args.file.as_deref().map_or(Ok(tour::FILE.into()), set_file::read);

@@ -22,7 +22,8 @@
 //! block    magic "SPBwal\r\n", version u32, CRC of the rest of the block u32, cluster id u128,
 //!          incarnation u128, accounts u64, initial balance u64, segment bytes u64,
 //!          segment u32 (0 in `identity`), original clusters u16, servers per cluster u16,
-//!          server u16, origin u16 (0 founder, 1 replacement, 2 provisional)
+//!          server u16, origin u16 (0 founder, 1 replacement, 2 provisional),
+//!          shard u16 (0 if the number of the server gives it)
 //!
 //! record    0  CRC of the other 52 bytes of the header u32
 //!           4  payload length u32

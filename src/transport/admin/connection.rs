@@ -234,6 +234,8 @@ impl AdminConnection {
                 Some((kind::REJECT, payload)) => {
                     return Err(Refused(codec::decode_rejection(payload).map_err(|e| garbled(&e))?));
                 }
+                // A changed bank tells its lineups to every client.
+                Some((kind::CAPABILITIES, _)) => continue,
                 Some((kind, _)) => return Err(garbled(&format!("a frame of kind {kind}"))),
                 None => {}
             }

@@ -1,8 +1,6 @@
 //! The record of a client: its requests, their answers, and the moments of both.
 
-use std::ops::Range;
 use std::sync::Arc;
-use std::time::Duration;
 
 use shardpaxosbank::config::Topology;
 use shardpaxosbank::ledger::{self, Kind, Stamp};
@@ -198,13 +196,4 @@ impl Entry {
             _ => return None,
         })
     }
-}
-
-/// Returns the longest time from request to final answer among the requests that were open at some
-/// moment of `span`.
-pub fn longest_wait(records: &[Record], span: Range<u64>) -> Duration {
-    let entries = records.iter().flat_map(|record| &record.entries);
-    let waits = entries.filter_map(|entry| Some(entry.invoked..entry.answer?.0));
-    let within = waits.filter(|wait| wait.start < span.end && span.start < wait.end);
-    Duration::from_micros(within.map(|wait| wait.end - wait.start).max().unwrap_or(0))
 }
