@@ -90,10 +90,10 @@ impl Shard {
 
         self.replica.set_servers(now, listed);
         self.digest_comparison.set_servers(&settings.peers, &settings.members);
-        self.services.journal.0.set_servers(&settings.peers, &settings.members);
         if let Some(witness) = self.rollback.witness_mut() {
             witness.set_roster(&settings.roster);
         }
+        self.update_journal_peers();
     }
 
     /// Whether the configuration or a server says that this cluster has changed, which only a
@@ -121,7 +121,10 @@ impl Shard {
     /// Whether this server could be a member in place of the leaving ones, as far as it knows.
     pub fn has_whole_copy(&self) -> bool {
         let (_, position) = self.lineup_change.goal;
+        // A member reports even with a full disk, or its cluster could never get larger ones.
+        let is_joining = self.replica.lineup().joining.contains(&self.settings.me);
         self.replica.is_voter()
+            && (self.replica.has_space() || !is_joining)
             && !self.replica.is_repairing()
             && !self.rollback.is_suspended()
             && !self.is_behind()
@@ -152,7 +155,7 @@ impl Shard {
         if self.confirmed_slot() < slot && self.may_report_digest() {
             self.digest_comparison.report_early(now, self.bank.applied(), self.bank.digest());
         }
-        self.services.journal.0.sync_up_to(position);
+        self.sync_journal_up_to(position);
 
         if self.leads_up_to_date()
             && self.step_down_reason(now).is_none()

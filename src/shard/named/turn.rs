@@ -58,6 +58,16 @@ impl Shard {
         self.services.journal.0.progress().synced
     }
 
+    /// Tells the journal from whom it may fetch, and whose syncs count (M1).
+    pub(in crate::shard) fn update_journal_peers(&mut self) {
+        self.services.journal.0.set_servers(&self.settings.peers, &self.settings.members);
+    }
+
+    /// Has the journal synced as soon as it is written up to `position` (M4).
+    pub(in crate::shard) fn sync_journal_up_to(&mut self, position: u64) {
+        self.services.journal.0.sync_up_to(position);
+    }
+
     /// Whether this server has every file of the journal, and has synced them up to `position`.
     pub(in crate::shard) fn has_synced_whole_journal(&self, position: u64) -> bool {
         self.services.journal.0.has_synced_all(position, self.bank.ledger())
