@@ -144,6 +144,8 @@ impl Coordinator {
             Input::Submit { tag, op } => front.submit_alone(now, tag, op, driver, out),
             Input::Link(event) => driver.on_link_event(now, event, front, out),
             Input::GiveUp(tags) => front.give_up_overdue(now, &tags, driver, out),
+            // The server may have retired, or joined without this coordinator's knowledge.
+            Input::Hint(server) | Input::AssumeLeader(server) if !driver.links.has_address(server) => {}
             Input::Hint(server) => driver.links.of_server(server).servers.hint = server,
             Input::Lineups(lineups) => driver.links.learn(now, &lineups),
             Input::Absent(all) => {

@@ -220,3 +220,18 @@ fn a_leader_below_the_serving_level_gets_no_request() {
     world.level = SERVING_LEVEL;
     assert_eq!(world.later(Timeouts::default().heartbeat() * 2, []).send.len(), 2);
 }
+
+/// A server that joins gets a number beyond those of all clusters.
+#[test]
+fn advice_about_an_unknown_server_is_ignored() {
+    let topology = Topology::default();
+    let mut coordinator = Coordinator::new(topology, topology.unmoved(), Timeouts::default(), START);
+    let joined = NodeId(topology.roster().last_server().0 + 1);
+
+    for input in [Input::Hint(joined), Input::AssumeLeader(joined)] {
+        coordinator.step(START, input, &mut Output::default());
+    }
+    assert!(
+        coordinator.driver.links.iter().all(|link| link.leader().is_none() && link.servers.hint != joined)
+    );
+}
