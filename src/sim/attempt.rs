@@ -10,6 +10,7 @@ use std::sync::Once;
 use serde::{Deserialize, Serialize};
 
 use crate::sim::chaos::{self, SeedSummary};
+use crate::sim::load::resizing;
 use crate::sim::plan::Plan;
 use crate::sim::world::trace::TraceSink;
 use crate::sim::{busy_accounts, edge, reshard, slow_disks};
@@ -36,7 +37,7 @@ impl SeedViolation {
         let text = self.message.as_bytes();
         let at = text
             .windows(3)
-            .position(|w| b"PBTLJWRQOHG".contains(&w[0]) && w[1].is_ascii_digit() && w[2] == b':')?;
+            .position(|w| b"PBTLJWRQOHGM".contains(&w[0]) && w[1].is_ascii_digit() && w[2] == b':')?;
         let begins = at == 0 || !text[at - 1].is_ascii_alphanumeric();
         begins.then(|| &self.message[at..at + 2])
     }
@@ -119,7 +120,8 @@ fn run_recorded(seed: u64, trace: TraceSink, recorder: Option<&Recorder>) -> See
     let loaded = edge::steady::is_due(seed).then(|| edge::steady::run(seed, &trace));
     let busy = busy_accounts::is_due(seed).then(|| busy_accounts::run(seed, &trace));
     let sick = edge::sick::is_due(seed).then(|| edge::sick::run(seed, &trace));
-    let others = [resharded, slow, loaded, busy, sick].into_iter().flatten();
+    let resized = resizing::is_due(seed).then(|| resizing::run(seed, &trace));
+    let others = [resharded, slow, loaded, busy, sick, resized].into_iter().flatten();
     for other in with_gateways.into_iter().flatten().chain(others) {
         summary.hash = summary.hash.rotate_left(1) ^ other.hash;
         summary.is_search_complete &= other.is_search_complete;

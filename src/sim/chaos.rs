@@ -18,6 +18,7 @@ use crate::sim::load::keys::KeyedOp;
 use crate::sim::load::ledger::LedgerLoad;
 use crate::sim::load::pipelines::PipelineLoad;
 use crate::sim::load::readers::Readers;
+use crate::sim::load::resizing::Ambush;
 use crate::sim::load::splits::Operator;
 use crate::sim::plan::{FAST_US, FORGETFUL_MS, Plan};
 use crate::sim::serializability::ledger::Transcript;
@@ -82,13 +83,19 @@ pub(crate) struct Simulation {
     pub disasters: Disasters,
     pub pipelines: PipelineLoad,
     pub operator: Operator,
+    pub ambush: Option<Ambush>,
     /// Servers that stay down when everything else heals.
     kept_down: BTreeSet<NodeId>,
 }
 
 /// Executes and checks the run of a seed. The recorder receives every message.
 pub(crate) fn run_recorded(seed: u64, trace: TraceSink, recorder: Option<&Recorder>) -> SeedSummary {
-    let (mut run, quiescence_us) = simulate(seed, trace, recorder);
+    judge(seed, Simulation::new(Plan::draw(seed), trace, recorder))
+}
+
+/// Executes and checks a run that has just begun.
+pub(crate) fn judge(seed: u64, mut run: Simulation) -> SeedSummary {
+    let quiescence_us = run_phases(&mut run);
     let is_search_complete = run.world.check_transcripts();
     run.lose_files();
     run.summary(seed, quiescence_us, is_search_complete)
@@ -96,26 +103,33 @@ pub(crate) fn run_recorded(seed: u64, trace: TraceSink, recorder: Option<&Record
 
 /// Runs a seed, and returns the decided values of each shard.
 pub fn decided_logs(seed: u64) -> Vec<(ShardId, Vec<Value>)> {
-    let (Simulation { world, .. }, _) = simulate(seed, TraceSink::Off, None);
-    let shards = world.options.roster().shards();
+    let world = simulate(seed);
+    let shards = world.roster().shards();
     shards.map(|shard| (shard, world.checker.values(shard).to_vec())).collect()
 }
 
 /// Runs a seed, and returns everything that has happened to its named accounts.
 pub fn ledger_transcript(seed: u64) -> Transcript {
-    simulate(seed, TraceSink::Off, None).0.world.ledger_transcript()
+    simulate(seed).ledger_transcript()
 }
 
-/// Executes all phases of a run. Returns the finished simulation and the virtual time from healing
-/// to quiescence, in microseconds.
-fn simulate(seed: u64, trace: TraceSink, recorder: Option<&Recorder>) -> (Simulation, u64) {
-    let mut run = Simulation::new(Plan::draw(seed), trace, recorder);
+/// Runs a seed, and returns its world.
+fn simulate(seed: u64) -> World {
+    let mut run = Simulation::new(Plan::draw(seed), TraceSink::Off, None);
+    run_phases(&mut run);
+    run.world
+}
+
+/// Executes all phases of a run. Returns the virtual time from healing to quiescence, in
+/// microseconds.
+fn run_phases(run: &mut Simulation) -> u64 {
     run.world.has_pipelines = run.pipelines.is_on();
     run.run_with_faults();
     run.world.has_pipelines = false;
     run.heal();
     let quiescence_us = run.await_quiescence();
     run.finish_splits();
+    run.finish_changes();
     run.world.reads_back = false;
     run.check_consecutive_transfers();
     run.check_service();
@@ -128,7 +142,7 @@ fn simulate(seed: u64, trace: TraceSink, recorder: Option<&Recorder>) -> (Simula
     run.world.check_listings();
     run.world.check_statements();
     run.disasters.check(&mut run.world);
-    (run, quiescence_us)
+    quiescence_us
 }
 
 impl Simulation {
@@ -163,6 +177,7 @@ impl Simulation {
             disasters: Disasters::new(seed),
             pipelines: PipelineLoad::new(seed),
             operator: Operator::default(),
+            ambush: None,
             kept_down: BTreeSet::new(),
         };
         run.set_wall_clocks();
@@ -180,7 +195,9 @@ impl Simulation {
     }
 
     pub(crate) fn any_server(&mut self) -> NodeId {
-        NodeId(self.world.rng.below(self.world.servers.len() as u64) as u16 + 1)
+        let roster = self.world.roster();
+        let index = self.below(roster.server_count() as u64) as usize;
+        roster.servers().nth(index).expect("the index is below their number")
     }
 
     /// Returns a random server that considers itself a leader, or any server if there is none.
@@ -212,7 +229,9 @@ impl Simulation {
             self.begin_founding_scenario();
         }
         while self.world.now.0 < self.plan.chaos_us {
-            self.world.run_until(Time(self.world.now.0 + 10_000));
+            let end = Time(self.world.now.0 + 10_000);
+            self.await_switch(end);
+            self.world.run_until(end);
             self.disturb();
             self.work();
         }
@@ -227,6 +246,7 @@ impl Simulation {
         self.clog();
         self.advance_scenario();
         self.continue_splitting();
+        self.continue_resizing();
     }
 
     /// Lets the clients take one step.
@@ -383,7 +403,7 @@ impl Simulation {
     /// stay down with them, up to a minority of each cluster.
     pub(crate) fn heal(&mut self) {
         self.world.note(|| "healing".into());
-        let roster = self.world.options.roster();
+        let roster = self.world.roster();
         for id in roster.servers() {
             self.world.wipe_undetected_rollback(id);
         }
@@ -396,8 +416,9 @@ impl Simulation {
         }
         let new = roster.servers().filter(|id| self.world.needs_all_founders(*id));
         for id in new.collect::<Vec<_>>() {
-            self.prepare_for_founding(id);
+            self.make_startable(id);
         }
+        self.heal_changes();
         let kept_down = self.choose_kept_down();
         self.mend_network();
         self.end_hearsay();
@@ -450,7 +471,7 @@ impl Simulation {
 
     /// Chooses the servers that stay down: those that are lost, and sometimes others.
     fn choose_kept_down(&mut self) -> BTreeSet<NodeId> {
-        let roster = self.world.options.roster();
+        let roster = self.world.roster();
         // A server with a wrong state counts as missing. If it were one of only two servers left,
         // neither could determine whose state is wrong (P4).
         let is_missing = |id: &NodeId| {
@@ -470,11 +491,14 @@ impl Simulation {
                     continue;
                 }
                 let members: Vec<NodeId> = roster.servers_of(shard).collect();
-                let spare = roster.founding_spare();
-                for _ in 0..spare {
+                let electorates = self.world.electorates(shard);
+                for _ in 0..roster.spare_of(shard) {
                     let id = members[self.below(members.len() as u64) as usize];
                     let missing = |m: &&NodeId| kept_down.contains(*m) || gone.contains(*m);
-                    if members.iter().filter(missing).count() < spare {
+                    let has_spare =
+                        |all: &BTreeSet<NodeId>| all.iter().filter(missing).count() < all.len() / 2;
+                    // A change needs every server that joins.
+                    if electorates.iter().all(has_spare) && !roster.lineup(shard).joining.contains(&id) {
                         kept_down.insert(id);
                     }
                 }
@@ -483,9 +507,9 @@ impl Simulation {
         kept_down
     }
 
-    /// Makes a server able to start, because the founding of its cluster needs every server (W3). A
-    /// lost server gets a new disk.
-    fn prepare_for_founding(&mut self, id: NodeId) {
+    /// Makes a server able to start, because a founding (W3) or a change (M4) needs it. A lost
+    /// server gets a new disk.
+    pub(crate) fn make_startable(&mut self, id: NodeId) {
         self.world.disarm(id);
         // A damaged server on a full disk cannot start, because it has to rewrite its log.
         self.world.free_disk(id);
@@ -506,11 +530,12 @@ impl Simulation {
     /// down. A fault that was armed before the healing may have stopped it.
     pub(crate) fn pass_time(&mut self, length_us: u64) {
         self.world.run_until(Time(self.world.now.0 + length_us));
-        for id in self.world.options.roster().servers() {
+        for id in self.world.roster().servers() {
             if self.world.servers[&id].running.is_none() && !self.kept_down.contains(&id) {
                 self.world.start(id);
             }
         }
+        self.world.help_stranded();
     }
 
     /// Runs the world until it has no unfinished work, and returns how many microseconds that took.
@@ -644,7 +669,7 @@ impl Simulation {
     /// Checks that each reservation of a named account ends once all clocks of its cluster have
     /// reached its deadline (L4). Also waits until no transaction of named accounts is in doubt.
     pub(crate) fn finish_ledger(&mut self) {
-        let roster = self.world.options.roster();
+        let roster = self.world.roster();
         let reached = |shard| {
             let present = roster.servers_of(shard).filter(|id| !self.kept_down.contains(id));
             (shard, present.filter_map(|id| self.world.wall_time(id)).min().unwrap_or_default())

@@ -4,7 +4,7 @@
 //!
 //! * `world` runs servers and coordinators, with their disks, clocks and network.
 //! * `faults` injects faults into all of these, at random or in scenarios that attack one rule.
-//! * `load` has the clients, and the operator who splits shards.
+//! * `load` has the clients, and the operators who split shards and change the servers of clusters.
 //! * `checks` panics with the number of a violated rule. [`serializability`] checks the answers
 //!   that clients received, and has the sequential model of named accounts.
 //! * `edge` adds real gateways with RESP and HTTP clients, the client library, and an import. It

@@ -94,6 +94,8 @@ pub struct Swarm {
     pub give_up: u64,
     /// An operator reports servers as down, or lets a coordinator assume a leader.
     pub hearsay: u64,
+    /// An operator begins to change the servers of a cluster, unless a change is in progress.
+    pub resize: u64,
 }
 
 /// The choices that a seed makes before its run begins.

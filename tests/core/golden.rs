@@ -24,10 +24,9 @@ fn stories_in(folder: &str) -> Vec<PathBuf> {
 
 /// A cluster begins at level 0. A story that ends there would show rules that no new bank has.
 fn assert_newest_rules(world: &World) {
-    let topology = world.options.topology;
-    for shard in topology.roster().shards() {
-        let running =
-            topology.roster().servers_of(shard).filter_map(|id| world.servers[&id].running.as_ref());
+    let roster = world.roster();
+    for shard in roster.shards() {
+        let running = roster.servers_of(shard).filter_map(|id| world.servers[&id].running.as_ref());
         let level = running.map(|server| server.shard.bank().rules().level).max();
         assert_eq!(level, Some(HIGHEST_LEVEL), "the level of {shard} at the end of the story");
     }

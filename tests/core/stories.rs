@@ -9,6 +9,7 @@ use shardpaxosbank::internal::cli::bank_choice::BankFlags;
 use shardpaxosbank::internal::cli::story::{Expectations, Player, Story};
 use shardpaxosbank::internal::exit::{CommandError, Exit};
 use shardpaxosbank::internal::sim::workload::SplitMix64;
+use shardpaxosbank::types::ShardId;
 
 pub struct Played {
     /// The story with its output, as a file would have it.
@@ -236,6 +237,11 @@ fn a_mistake_names_its_line_its_cause_and_the_nearest_word() {
         ("balance 3001", "the accounts are 1 to 3000"),
         ("transfer 1 9999 3", "the accounts are 1 to 3000"),
         ("partition S1 S2,S3", "`cut S1 C1`"),
+        ("resize C1 4", "an odd number of servers"),
+        ("resize C1 3", "has that size already"),
+        ("resize S1 5", "as in `resize C1 5`"),
+        ("resize C1 cancel", "no earlier line has begun a change"),
+        ("replace C1", "as in `replace S3`"),
         ("bank servers=5", "only the first command"),
         ("K3 transfer 1 2 3", "the next one to start is K2"),
     ] {
@@ -251,6 +257,56 @@ fn a_mistake_names_its_line_its_cause_and_the_nearest_word() {
     );
     assert!(error_of("bank accounts=100001").message.contains("at most 100 servers and 100000 accounts"));
     assert!(error_of("status\n\n---\nS1").message.starts_with("a.story:3: no command is above"));
+}
+
+/// The numbers of the members of C1 at the end of a story.
+fn members_after(text: &str) -> Vec<u16> {
+    let Played { player, warnings, .. } = played(text);
+    assert_eq!(warnings, [""; 0]);
+    player.world().roster().members_of(ShardId(1)).map(|server| server.0).collect()
+}
+
+#[test]
+fn a_cluster_grows_swaps_a_dead_server_and_shrinks() {
+    let mut story = String::from("bank clusters=2 servers=1 accounts=4");
+    let changes: [(&str, &[u16]); 5] = [
+        ("resize C1 3", &[1, 3, 4]),
+        ("resize C1 --servers 5", &[1, 3, 4, 5, 6]),
+        ("crash S1\nreplace S1", &[3, 4, 5, 6, 7]),
+        ("resize C1 3", &[3, 4, 5]),
+        ("resize C1 1", &[3]),
+    ];
+    for (change, members) in changes {
+        story += &format!("\n{change}\ntransfer 1 4 1\nrun 1500ms");
+        assert_eq!(members_after(&story), members, "{change}");
+    }
+    played(&format!("{story}\n\nbalance 1\n---\nCluster C1 (shard D1)\naccount S3\n1 5"));
+}
+
+#[test]
+fn a_change_can_be_cancelled_only_before_its_switch() {
+    let begun = "bank clusters=1\nreplace S3\nuntil S4 starts";
+    assert_eq!(members_after(&format!("{begun}\nresize C1 cancel\nrun 1s")), [1, 2, 3]);
+    assert_eq!(members_after(&format!("{begun}\nresize C1 cancel\nrun 1s\nreplace S3\nrun 1s")), [1, 2, 5]);
+
+    for (lines, advice) in [
+        ("run 1s\nresize C1 cancel", "between its announcement and its switch"),
+        ("replace S2", "C1 is still changing"),
+        ("run 1s\nreplace S3", "S3 is no member any more"),
+        ("run 1s\nreplace S2\ncrash S5", "S5 is not announced yet"),
+    ] {
+        let CommandError { exit, message } = error_of(&format!("{begun}\n{lines}"));
+        assert!(exit == Exit::Usage && message.contains(advice), "{lines}: {message}");
+    }
+}
+
+/// The cluster would refuse all writes after the switch.
+#[test]
+fn a_new_server_with_a_full_disk_becomes_no_member() {
+    // With this reserve, the first segment takes the copy, but no new work.
+    let full = "bank clusters=1 servers=1 reserve=65535\nreplace S1\nuntil S2 starts\nfull S2\nrun 2s";
+    assert_eq!(members_after(full), [1]);
+    assert_eq!(members_after(&format!("{full}\nspace S2\nrun 3s")), [2]);
 }
 
 #[test]

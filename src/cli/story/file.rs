@@ -22,6 +22,8 @@ pub struct Story {
     name: String,
     pub(super) setting: Setting,
     paragraphs: Vec<Paragraph>,
+    /// The parser after the last line.
+    pub(super) parser: Parser,
 }
 
 /// Whether the output that a story expects is compared with the real one.
@@ -65,7 +67,7 @@ impl Story {
             Some((number, line)) => Setting::parse(line, flags, locks).map_err(|why| mistake(number, why))?,
             None => Setting::parse("", flags, locks).map_err(CommandError::usage)?,
         };
-        let parser = Parser::new(&setting);
+        let mut parser = Parser::new(&setting);
 
         let mut paragraphs = Vec::new();
         for paragraph in numbered.split(|(_, line)| line.is_empty()).filter(|lines| !lines.is_empty()) {
@@ -76,11 +78,11 @@ impl Story {
             for &(number, text) in commands {
                 let is_bank_line = bank_line.is_some_and(|(own, _)| own == number);
                 let command = if is_bank_line { Ok(None) } else { parser.parse(text) };
-                lines.push(Line {
-                    number,
-                    text: text.into(),
-                    command: command.map_err(|why| mistake(number, why))?,
-                });
+                let command = command.map_err(|why| mistake(number, why))?;
+                if let Some(command) = &command {
+                    parser.follow(command).map_err(|why| mistake(number, why))?;
+                }
+                lines.push(Line { number, text: text.into(), command });
             }
 
             let expected = below.split_first().map(|((rule, _), output)| {
@@ -94,7 +96,7 @@ impl Story {
             }
             paragraphs.push(Paragraph { lines, expected });
         }
-        Ok(Story { name: name.into(), setting, paragraphs })
+        Ok(Story { name: name.into(), setting, paragraphs, parser })
     }
 
     /// Executes the commands, and passes them to `print` line by line, with their output.

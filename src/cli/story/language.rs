@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
+use super::resizing::PlannedServers;
 use super::setting::Setting;
 use super::words::{Links, Words, coordinator_number, time, unknown, without_comment};
-use crate::base::types::{AccountId, TxnId};
+use crate::base::config::{Amendment, Topology};
+use crate::base::types::{AccountId, ShardId, TxnId};
 use crate::cli::prompt::language::{Language, PromptCommand, PromptError};
 use crate::cli::request::split;
 use crate::coordinator::{Detail, Op};
@@ -22,7 +24,7 @@ const MAX_RUN: Duration = Duration::from_secs(60);
 const MAX_AHEAD: Duration = Duration::from_hours(100 * 365 * 24);
 
 /// The usage of each command that `help` lists, and what it does.
-pub(super) const COMMANDS: [(&str, &str); 25] = [
+pub(super) const COMMANDS: [(&str, &str); 27] = [
     ("transfer 1 2 3", "submit a transfer; `K2 transfer …` uses another coordinator"),
     ("read 1", "submit a read of a balance"),
     ("step 3", "deliver three messages"),
@@ -39,6 +41,8 @@ pub(super) const COMMANDS: [(&str, &str); 25] = [
     ("recover S1", "bring it back"),
     ("pause coordinator", "suspend it, until `resume coordinator`"),
     ("campaign S2", "start phase 1"),
+    ("resize C1 5", "change the number of servers; `resize C1 cancel` stops"),
+    ("replace S3", "let a new server take its place"),
     ("show heartbeats", "or `syncs` or `bookkeeping`; `hide` undoes it"),
     ("balance 1 2", "the balances on each server"),
     ("log", "the committed transactions"),
@@ -73,6 +77,8 @@ pub(super) enum Command {
     Cut(Links),
     Heal,
     Change(Change, Vec<Place>),
+    /// Announce or cancel a change of a cluster's servers.
+    Amend(ShardId, Amendment),
     /// Show or hide topics.
     Show(Vec<Topic>, bool),
     /// Look at the servers.
@@ -115,16 +121,26 @@ impl Change {
     }
 }
 
+#[derive(Clone)]
 pub(super) struct Parser {
-    language: Language,
+    topology: Topology,
+    servers: PlannedServers,
     has_clocks: bool,
 }
 
 impl Parser {
     pub(super) fn new(setting: &Setting) -> Parser {
         let topology = setting.topology;
-        let language = Language { topology, roster: topology.roster(), has_sets: false, has_threads: true };
-        Parser { language, has_clocks: setting.has_clocks }
+        Parser { topology, servers: PlannedServers::new(topology.roster()), has_clocks: setting.has_clocks }
+    }
+
+    /// Takes note of the servers that `command` adds or removes, for the lines after it.
+    pub(super) fn follow(&mut self, command: &Command) -> Result<(), String> {
+        match command {
+            Command::Amend(shard, amendment) => self.servers.follow(*shard, amendment),
+            Command::Silently(command) => self.follow(command),
+            _ => Ok(()),
+        }
     }
 
     /// Parses a line. Returns `None` if it has only a comment.
@@ -162,7 +178,7 @@ impl Parser {
             Command::Query(PromptCommand::Balance(accounts)) => accounts.clone(),
             _ => Vec::new(),
         };
-        let last = self.language.topology.accounts;
+        let last = self.topology.accounts;
         match accounts.iter().find(|account| !(1..=last).contains(&account.0)) {
             Some(account) => Err(format!("there is no account {account}; the accounts are 1 to {last}")),
             None => Ok(command),
@@ -171,8 +187,9 @@ impl Parser {
 
     /// Returns `None` if `name` is no command that stories parse themselves.
     fn own_command(&self, name: &str, rest: &str) -> Option<Result<Command, String>> {
-        let mut words = Words::new(rest, self.language.roster.clone());
+        let mut words = Words::new(rest, self.servers.machines.clone());
         let submit = |op| Command::Submit(None, op);
+        let amend = |(shard, amendment)| Command::Amend(shard, amendment);
         let command = match name {
             "step" => count(&mut words).map(Command::Step),
             "run" => return Some(run(rest)),
@@ -198,6 +215,8 @@ impl Parser {
             "pause" => change(Change::Pause, &mut words),
             "resume" => change(Change::Resume, &mut words),
             "campaign" => change(Change::Campaign, &mut words),
+            "resize" => self.servers.resize(&mut words).map(amend),
+            "replace" => self.servers.replace(&mut words).map(amend),
             "exchange" => change(Change::ExchangeDisk, &mut words),
             "full" => change(Change::FillDisk, &mut words),
             "space" => change(Change::FreeDisk, &mut words),
@@ -231,7 +250,9 @@ impl Parser {
     fn prompt_command(&self, name: &str, line: &str) -> Result<Command, String> {
         let names = COMMANDS.iter().map(|(usage, _)| split_name(usage).0).chain(OTHER_COMMANDS.split(' '));
         let see_manual = "docs/start/stories.md lists the commands";
-        let command = match self.language.parse(line) {
+        let roster = self.servers.machines.clone();
+        let language = Language { topology: self.topology, roster, has_sets: false, has_threads: true };
+        let command = match language.parse(line) {
             Ok(Some(command)) => command,
             Ok(None) | Err(PromptError::Unknown { .. } | PromptError::NeedsSets(_)) => {
                 return Err(unknown("command", if name.is_empty() { line } else { name }, names, see_manual));

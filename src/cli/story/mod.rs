@@ -3,6 +3,7 @@
 //!
 //! * `file` divides a story into paragraphs, with the output that they expect.
 //! * `language` parses a command, `words` its arguments, and `setting` the line `bank`.
+//! * `resizing` parses the commands that change the servers of a cluster.
 //! * `player` executes the commands, and `queries` answers those that look at the servers.
 //! * `prompt` continues where the file ends.
 //!
@@ -13,6 +14,7 @@ mod language;
 mod player;
 mod prompt;
 mod queries;
+mod resizing;
 mod setting;
 mod words;
 

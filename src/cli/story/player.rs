@@ -8,7 +8,8 @@ use super::file::Story;
 use super::language::{COMMANDS, Change, Command};
 use super::queries;
 use super::words::Links;
-use crate::base::types::{NodeId, Time};
+use crate::base::config::{self, Amendment};
+use crate::base::types::{NodeId, ShardId, Time};
 use crate::calls::Intent;
 use crate::cli::hints::{self, Hint};
 use crate::coordinator::{self, Op};
@@ -16,7 +17,7 @@ use crate::shard::Input;
 use crate::sim::stage::{Name, Pattern, Place, Stage, Topic, Trigger, describe_op};
 use crate::sim::{Endpoint, World, catch_violation};
 use crate::terminal::exit::CommandError;
-use crate::terminal::print::layout::{joined, shape};
+use crate::terminal::print::layout::{cluster, joined, shape};
 use crate::trace::page::{self, PageInfo, TracedPeriod, TracedSet};
 use crate::trace::story::RowSubject;
 use crate::trace::{self, MAX_EVENTS, Recorder};
@@ -39,6 +40,9 @@ pub struct Player {
     recorder: Recorder,
     /// The leaders at the beginning.
     first_leaders: Vec<NodeId>,
+    /// The time of the first change of servers. The page draws a fixed set of them, so it ends
+    /// there.
+    page_end: Option<Time>,
 }
 
 impl Player {
@@ -54,6 +58,7 @@ impl Player {
             has_violation: false,
             recorder: Recorder::default(),
             first_leaders: Vec::new(),
+            page_end: None,
         };
 
         if !is_raw {
@@ -151,6 +156,7 @@ impl Player {
                     self.change(*change, *place)?;
                 }
             }
+            Command::Amend(shard, amendment) => self.amend(*shard, amendment)?,
 
             Command::Show(topics, is_shown) => {
                 let shown = &mut self.world.stage().shown;
@@ -247,10 +253,10 @@ impl Player {
         let is_next_meant =
             self.world.clients.is_empty() || [from, to].contains(&Place::Coordinator(self.world.next_client));
         let coordinators = (1..self.world.next_client + u32::from(is_next_meant)).map(Endpoint::Client);
-        let roster = self.world.options.roster();
+        let roster = self.world.machines();
         let ends = Vec::from_iter(roster.servers().map(Endpoint::Server).chain(coordinators));
 
-        let is_meant = |a, b| a != b && from.contains(&roster, a) && to.contains(&roster, b);
+        let is_meant = |a, b| a != b && from.contains(roster, a) && to.contains(roster, b);
         let pairs = ends.iter().flat_map(|a| ends.iter().map(move |b| (*a, *b)));
         pairs.filter(|&(a, b)| is_meant(a, b) || is_two_way && is_meant(b, a)).collect()
     }
@@ -298,8 +304,10 @@ impl Player {
 
     fn change(&mut self, change: Change, place: Place) -> Result<(), CommandError> {
         if !place.is_coordinator() {
+            let roster = self.world.roster();
             return place
-                .servers(&self.world.options.roster())
+                .servers(&self.world.machines().clone())
+                .filter(|id| place == Place::Server(*id) || roster.has_server(*id))
                 .try_for_each(|id| self.change_server(change, id));
         }
 
@@ -322,6 +330,12 @@ impl Player {
 
     fn change_server(&mut self, change: Change, id: NodeId) -> Result<(), CommandError> {
         let world = &mut self.world;
+        if id > world.roster().last_server() {
+            return Err(CommandError::usage(format!(
+                "{id} is not announced yet; `until {id} starts` waits for that"
+            )));
+        }
+
         let is_running = world.servers[&id].running.is_some();
         match change {
             Change::Crash if is_running => world.crash(id),
@@ -345,6 +359,32 @@ impl Player {
             Change::SetClockAhead(time) => world.set_wall_clock(id, time.as_micros() as i64),
             Change::Pause | Change::Resume => unreachable!("the parser allows only coordinators"),
         }
+        Ok(())
+    }
+
+    fn amend(&mut self, shard: ShardId, amendment: &Amendment) -> Result<(), CommandError> {
+        let is_announced = self.world.roster().lineup(shard).stage() == config::Stage::Announced;
+        let mistake = match (amendment, self.world.changing_cluster()) {
+            (Amendment::Cancel, _) if is_announced && !self.world.has_request() => None,
+            (Amendment::Cancel, _) => {
+                Some("a change can be cancelled once, between its announcement and its switch".into())
+            }
+            (_, Some(other)) => {
+                Some(format!("{} is still changing; `run 1s` lets time pass", cluster(other)))
+            }
+            (_, None) if self.world.roster().lineup(shard).amended(amendment).is_none() => Some(format!(
+                "{} has other members, because its switch came before the cancellation",
+                cluster(shard)
+            )),
+            (_, None) => None,
+        };
+        if let Some(why) = mistake {
+            return Err(CommandError::usage(why));
+        }
+
+        self.recorder.pause();
+        self.page_end.get_or_insert(self.world.now);
+        self.world.request_step(shard, amendment.clone());
         Ok(())
     }
 
@@ -405,8 +445,10 @@ impl Player {
 
         let mut rows = trace::operations(&topology, &record);
         let row = json!({"n": rows.len() + 1, "kind": "start", "title": "Elections and failures"});
-        rows.push((row, RowSubject::Interlude(self.world.stage().begun, self.world.now)));
-        let set = TracedSet { name: "The story".into(), rows, ..TracedSet::default() };
+        let end = self.page_end.unwrap_or(self.world.now);
+        rows.push((row, RowSubject::Interlude(self.world.stage().begun, end)));
+        let name = if self.page_end.is_some() { "The story, until its servers change" } else { "The story" };
+        let set = TracedSet { name: name.into(), rows, ..TracedSet::default() };
         let period =
             TracedPeriod { leaders: self.first_leaders.clone(), sets: vec![set], ..TracedPeriod::default() };
         page::html(&about, &[page::data(&about, &record, &period)], &[])

@@ -3,7 +3,7 @@
 use std::io::{self, ErrorKind};
 
 use super::file::Story;
-use super::language::{Command, Parser};
+use super::language::Command;
 use super::player::Player;
 use crate::cli::prompt::at_terminal;
 use crate::cli::prompt::editor::LineReader;
@@ -16,7 +16,7 @@ const LISTED: usize = 12;
 
 /// Executes typed commands until the user leaves. An empty line delivers the next message.
 pub(super) fn interact(story: &Story, player: &mut Player) -> Result<(), CommandError> {
-    let parser = Parser::new(&story.setting);
+    let mut parser = story.parser.clone();
     let interrupt = signals::interrupt()?;
     let mut lines = LineReader::new(None, at_terminal()).map_err(ended)?;
     print::line("The story goes on here. `help` lists the commands, and `quit` ends.").map_err(ended)?;
@@ -43,7 +43,7 @@ pub(super) fn interact(story: &Story, player: &mut Player) -> Result<(), Command
         match executed {
             Err(error) if player.is_broken() => return Err(error),
             Err(error) => print::note(error),
-            Ok(()) => {}
+            Ok(()) => parser.follow(&command).unwrap_or_else(print::note),
         }
     }
     Ok(())

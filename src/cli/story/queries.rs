@@ -26,7 +26,7 @@ use crate::transport::admin::held_locks::HeldLocks;
 use crate::wal::newest_records;
 
 pub(super) fn answer(world: &World, query: &PromptCommand) -> String {
-    let servers = Servers { world, roster: world.options.roster() };
+    let servers = Servers { world, roster: world.roster() };
     match query {
         PromptCommand::Balance(accounts) => servers.balances(accounts),
         PromptCommand::Log(wanted, rows) => servers.logs(wanted, *rows),
@@ -71,7 +71,7 @@ impl Servers<'_> {
         };
         let row = |server| ServerRow {
             server,
-            shard: self.roster.shard_of(server),
+            shard: self.world.machines().shard_of(server),
             up: self.state(server),
             role: if self.world.servers[&server].leads() { ServerRole::Leader } else { ServerRole::Follower },
             ballot: Default::default(),
@@ -131,7 +131,12 @@ impl Servers<'_> {
                 SlotState::read(slot, &running.shard, &running.wal).or_failure(server)
             };
             let slot = self.running(server).and_then(read);
-            SlotCopy { server, shard: self.roster.shard_of(server), state: self.state(server), slot }
+            SlotCopy {
+                server,
+                shard: self.world.machines().shard_of(server),
+                state: self.state(server),
+                slot,
+            }
         };
         slot::table(slot, &Vec::from_iter(self.roster.servers().map(copy)), Letters::default())
     }
@@ -139,7 +144,12 @@ impl Servers<'_> {
     fn locks(&self) -> String {
         let held = |server| {
             let locks = self.running(server).map(|running| HeldLocks::of(running.shard.bank()));
-            ServerLocks { server, shard: self.roster.shard_of(server), state: self.state(server), locks }
+            ServerLocks {
+                server,
+                shard: self.world.machines().shard_of(server),
+                state: self.state(server),
+                locks,
+            }
         };
         locks::table(&Vec::from_iter(self.roster.servers().map(held)), Letters::default(), "")
     }
@@ -156,7 +166,7 @@ impl Servers<'_> {
         let header = ["server", "role", "promised", "accepted", "decided", "locks"];
         let mut table = Grid::new(header).right(3..6).bare();
         for server in self.roster.servers() {
-            let name = format!("{server} in {}", cluster(self.roster.shard_of(server)));
+            let name = format!("{server} in {}", cluster(self.world.machines().shard_of(server)));
             let Ok(RunningServer { shard, .. }) = self.running(server) else {
                 table.add([name, "crashed".into()]);
                 continue;

@@ -8,7 +8,8 @@
 //!   the same value.
 //!
 //! A server may have had several disks. For each slot, only the votes of the disk that was admitted
-//! last before that slot are valid (W3).
+//! last before that slot are valid (W3). Only the members of a ballot's epoch count, and only for
+//! the slots of that epoch (M1, M2).
 
 use std::collections::BTreeSet;
 
@@ -56,8 +57,24 @@ pub(crate) fn first_disk(server: NodeId) -> Incarnation {
     Incarnation(u128::from(server.0))
 }
 
+/// The members of a cluster from one switch to the next.
+pub(crate) struct Epoch {
+    /// The slot of the switch. The members decide the slots after it.
+    pub start: Slot,
+    pub members: BTreeSet<NodeId>,
+}
+
+impl Epoch {
+    /// Whether `is_so` holds for more than half of the members.
+    pub(crate) fn has_majority(&self, is_so: impl Fn(&NodeId) -> bool) -> bool {
+        self.members.iter().filter(|member| is_so(member)).count() > self.members.len() / 2
+    }
+}
+
 pub struct Acceptances {
     roster: Roster,
+    /// By shard and number.
+    epochs: Vec<Vec<Epoch>>,
     disks: VecMap<ServerDisk, AcceptorState>,
     /// The disks that were admitted, by the slots whose values admit them.
     admitted: VecMap<(ShardId, Slot), Vec<ServerDisk>>,
@@ -68,7 +85,35 @@ pub struct Acceptances {
 
 impl Acceptances {
     pub fn new(roster: Roster) -> Acceptances {
-        Acceptances { roster, disks: VecMap::new(), admitted: VecMap::new(), chosen: VecMap::new() }
+        let first = |shard| vec![Epoch { start: Slot::ZERO, members: roster.members_of(shard).collect() }];
+        let epochs = roster.shards().map(first).collect();
+        Acceptances { roster, epochs, disks: VecMap::new(), admitted: VecMap::new(), chosen: VecMap::new() }
+    }
+
+    pub(crate) fn epochs(&self, shard: ShardId) -> &[Epoch] {
+        &self.epochs[shard.index()]
+    }
+
+    /// Returns the number of the epoch whose members decide `slot`, as far as is known yet.
+    fn epoch_of(&self, shard: ShardId, slot: Slot) -> usize {
+        self.epochs(shard).iter().rposition(|epoch| epoch.start < slot).expect("slots count from 1")
+    }
+
+    /// Records the `roster` after a step that `shard` has decided in `slot`.
+    pub(crate) fn follow_step(&mut self, roster: &Roster, shard: ShardId, slot: Slot) {
+        self.roster.clone_from(roster);
+        let members = BTreeSet::from_iter(roster.members_of(shard));
+        let epochs = &mut self.epochs[shard.index()];
+        if epochs.last().is_some_and(|last| last.members != members) {
+            epochs.push(Epoch { start: slot, members });
+            // M2: the old members have chosen nothing beyond the switch.
+            self.chosen.retain(|(of, later), _| *of != shard || *later <= slot);
+        }
+    }
+
+    /// Whether a decided slot has admitted any disk of `server`.
+    pub(crate) fn was_admitted(&self, server: NodeId) -> bool {
+        self.admitted.values().flatten().any(|(of, _)| *of == server)
     }
 
     /// Forgets the votes of `server` for the slots after `above`, because they are lost. Its
@@ -161,31 +206,33 @@ impl Acceptances {
         acceptor.promised = promised.max(acceptor.promised);
         let known = acceptor.positions.entry(promised).or_default();
         *known = position.max(*known);
-        let led = std::mem::replace(&mut acceptor.led, replica.is_leader().then_some((promised, decided)));
+        // The only new member may decide its switch and lead again within one turn. Its ballot is
+        // checked after the next one.
         let shard = self.roster.shard_of(me);
-        let majority = self.roster.founding_majority();
+        let epoch = promised.epoch() as usize;
+        let leads = replica.is_leader() && epoch < self.epochs[shard.index()].len();
+        let led = std::mem::replace(&mut acceptor.led, leads.then_some((promised, decided)));
         for slot in fresh {
             self.check_vote(disk, shard, slot);
         }
-        if !replica.is_leader() {
+        if !leads {
             return;
         }
+
+        let epoch = &self.epochs(shard)[epoch];
         match led.filter(|(ballot, _)| *ballot == promised) {
             None => {
-                let backing = self.count(shard, |_, h| h.promised >= promised);
+                assert!(epoch.members.contains(&me), "M1: {me} leads in {promised}, and is no member");
                 assert!(
-                    backing >= majority,
-                    "P2: {me} leads in {promised}, which only {backing} servers have promised"
+                    self.has_majority(epoch, |_, h| h.promised >= promised),
+                    "P2: {me} leads in {promised}, which no majority of its members has promised"
                 );
             }
             // A leader decides only in its own ballot.
-            Some((_, before)) if before < decided => {
-                let backing = self.count(shard, |_, h| h.has_accepted(promised, decided));
-                assert!(
-                    backing >= majority,
-                    "P2: {me} decides slot {decided} in {promised}, in which only {backing} servers have accepted it"
-                );
-            }
+            Some((_, before)) if before < decided => assert!(
+                self.has_majority(epoch, |_, h| h.has_accepted(promised, decided)),
+                "P2: {me} decides slot {decided} in {promised}, in which no majority has accepted it"
+            ),
             Some(_) => {}
         }
     }
@@ -194,20 +241,33 @@ impl Acceptances {
     fn check_vote(&mut self, disk: ServerDisk, shard: ShardId, slot: Slot) {
         let me = disk.0;
         let (ballot, value) = &self.disks[&disk].votes[&slot];
-        let members = self.disks.iter().filter(|((s, _), _)| self.roster.shard_of(*s) == shard);
-        let all = members.filter_map(|(_, acceptor)| acceptor.votes.get(&slot));
-        let same: Vec<&Value> = all.filter(|(other, _)| other == ballot).map(|(_, value)| value).collect();
-        assert!(
-            same.iter().all(|other| *other == value),
-            "P2: {me} votes for another value of slot {slot} in {ballot} than others"
-        );
+        let mut voters = Vec::new();
+        for ((server, _), acceptor) in
+            self.disks.iter().filter(|((s, _), _)| self.roster.shard_of(*s) == shard)
+        {
+            if let Some((_, other)) = acceptor.votes.get(&slot).filter(|(other, _)| other == ballot) {
+                assert!(
+                    other == value,
+                    "P2: {me} votes for another value of slot {slot} in {ballot} than others"
+                );
+                voters.push(*server);
+            }
+        }
+
+        // The switch to a later epoch may have been decided in this very turn.
+        let number = ballot.epoch() as usize;
+        let Some(epoch) = self.epochs(shard).get(number) else { return };
+        assert!(epoch.start < slot, "M3: {me} votes in {ballot} for slot {slot} of an earlier epoch");
         let chosen = self.chosen.get(&(shard, slot));
         assert!(
             chosen.is_none_or(|(lower, chosen)| ballot < lower || value == chosen),
             "P2: {me} votes in {ballot} for another value of slot {slot} than a majority did in {:?}",
             chosen.map(|(ballot, _)| ballot)
         );
-        if same.len() >= self.roster.founding_majority() && chosen.is_none_or(|(lower, _)| ballot < lower) {
+        if self.epoch_of(shard, slot) == number
+            && epoch.has_majority(|member| voters.contains(member))
+            && chosen.is_none_or(|(lower, _)| ballot < lower)
+        {
             let chosen = (*ballot, value.clone());
             self.chosen.insert((shard, slot), chosen);
         }
@@ -223,13 +283,12 @@ impl Acceptances {
         *known = position.max(*known);
     }
 
-    /// Counts the servers of `shard` that have a disk for which `predicate` holds.
-    fn count(&self, shard: ShardId, predicate: impl Fn(ServerDisk, &AcceptorState) -> bool) -> usize {
-        let is_so = |server: &NodeId| {
+    /// Whether most members of `epoch` have a disk for which `predicate` holds.
+    fn has_majority(&self, epoch: &Epoch, predicate: impl Fn(ServerDisk, &AcceptorState) -> bool) -> bool {
+        epoch.has_majority(|server| {
             let mut disks = self.disks.range((*server, Incarnation(0))..=(*server, Incarnation(u128::MAX)));
             disks.any(|(disk, acceptor)| predicate(*disk, acceptor))
-        };
-        self.roster.servers_of(shard).filter(is_so).count()
+        })
     }
 
     /// The value for which a majority was seen to vote.
@@ -247,16 +306,19 @@ impl Acceptances {
             chosen.map(|(ballot, _)| ballot)
         );
         let members = self.disks.iter().filter(|((s, _), _)| self.roster.shard_of(*s) == shard);
-        let ballots = members.flat_map(|(_, acceptor)| acceptor.positions.keys().copied());
-        let accepted = |ballot| {
-            self.count(shard, |disk, acceptor| {
-                acceptor.has_accepted(ballot, slot) && self.is_valid_for(disk, slot)
-            })
+        let mut ballots = members.flat_map(|(_, acceptor)| acceptor.positions.keys().copied());
+        // A cluster of one is seen only in the next epoch, if it accepts and decides a switch at
+        // once.
+        let number = self.epoch_of(shard, slot);
+        let has_chosen = |ballot: Ballot| {
+            ballot.epoch() as usize >= number
+                && self.has_majority(&self.epochs(shard)[number], |disk, acceptor| {
+                    acceptor.has_accepted(ballot, slot) && self.is_valid_for(disk, slot)
+                })
         };
-        let most = ballots.map(accepted).max().unwrap_or(0);
         assert!(
-            most >= self.roster.founding_majority(),
-            "P2: {who} considers slot {slot} decided, which at most {most} servers have accepted in one ballot"
+            ballots.any(has_chosen),
+            "P2: {who} considers slot {slot} decided, which no majority has accepted in one ballot"
         );
     }
 }

@@ -154,14 +154,14 @@ impl World {
     /// Damages a decided value on the disk of a running server, just when a lagging peer is about
     /// to request that value. Does so only if another server has the value as well.
     pub(crate) fn damage_wanted_value(&mut self) {
-        let topology = self.options.topology;
+        let roster = self.roster();
         let decided = |id: &NodeId| Some(self.servers[id].running.as_ref()?.shard.replica().decided());
         let wanted = self
             .servers
             .values()
             .filter(|server| server.is_up() && !server.is_unreliable())
             .find_map(|server| {
-                let members: Vec<NodeId> = topology.roster().cluster_of(server.id).collect();
+                let members: Vec<NodeId> = roster.members_of(roster.shard_of(server.id)).collect();
                 let slot = members.iter().filter_map(decided).min()?.next();
                 let having =
                     members.iter().filter(|id| decided(id).is_some_and(|decided| decided >= slot)).count();

@@ -47,7 +47,7 @@ impl Simulation {
         let is_false = absent.iter().any(|id| self.world.servers[id].is_up());
         self.world.coverage.see_if(is_false, Seen::FalselyAbsent);
 
-        for id in self.world.options.roster().servers() {
+        for id in self.world.roster().servers() {
             if self.world.servers[&id].is_up() && self.chance(800) {
                 self.world.push(id, shard::Input::Absent(absent.clone()));
             }

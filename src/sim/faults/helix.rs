@@ -17,14 +17,15 @@ const SPOTS: u64 = 3;
 impl World {
     /// Kills every server of a cluster and damages some values in each log, but each slot on only
     /// one server. The servers then restart and must recover everything together. Does nothing
-    /// unless the cluster has at least three servers, all of them healthy and without a full disk.
+    /// unless the cluster has at least three servers, all of them healthy and without a full disk,
+    /// and does not change.
     pub(crate) fn helix(&mut self, shard: ShardId) {
-        let members: Vec<NodeId> = self.options.roster().servers_of(shard).collect();
+        let members: Vec<NodeId> = self.roster().servers_of(shard).collect();
         let is_healthy = |id: &NodeId| {
             let server = &self.servers[id];
             server.is_up() && !server.is_unreliable() && !server.disk.inner.is_bounded()
         };
-        if members.len() < 3 || !members.iter().all(is_healthy) {
+        if members.len() < 3 || self.changing_cluster() == Some(shard) || !members.iter().all(is_healthy) {
             return;
         }
         self.note(|| {
@@ -47,7 +48,7 @@ impl World {
             }
             repairing += usize::from(self.servers[id].is_repairing);
         }
-        self.coverage.see_if(repairing >= self.options.roster().founding_majority(), Seen::AllLogsDamaged);
+        self.coverage.see_if(repairing >= self.roster().majority_of(shard), Seen::AllLogsDamaged);
     }
 
     /// Damages some records whose slot modulo `strands` is `strand`. It damages the value, or

@@ -3,8 +3,8 @@
 //!
 //! W4 promises detection only if some witness remembers a later state of the disk, and answers
 //! before the server stops waiting. To stay within that fault model, the simulator restarts the
-//! server until the witness has answered. If the witness forgets meanwhile, the disk is wiped
-//! instead.
+//! server until the witness has answered. If the witness forgets or retires meanwhile, the disk is
+//! wiped instead.
 
 use crate::base::types::{NodeId, Slot};
 use crate::shard::witness::{DiskMilestone, RollbackCondition, Witness};
@@ -69,7 +69,7 @@ impl World {
                 seen,
             })
         };
-        let all: Vec<UndetectedRollback> = self.options.roster().servers().filter_map(evidence).collect();
+        let all: Vec<UndetectedRollback> = self.roster().servers().filter_map(evidence).collect();
         if all.is_empty() {
             return;
         }
@@ -77,6 +77,7 @@ impl World {
         if self.servers[&id].running.is_some() {
             self.stop(id, StopCause::ProcessDies);
         }
+        let file = self.changes.latest_file();
         let server = self.server(id);
         let Some(DiskImage { disk, sent_promises, was_damaged, .. }) = server.image.take() else { return };
         disk.kill();
@@ -87,6 +88,8 @@ impl World {
         server.was_damaged = was_damaged;
         server.disk_replacements += 1;
         server.rollback = Some(rollback);
+        // The server must know its witness.
+        server.file = file;
         self.checker.acceptances.forget(id, Slot::ZERO);
         self.note(|| format!("the disk of {id} is restored from its image"));
         self.start(id);
@@ -104,7 +107,9 @@ impl World {
         if own.disk().incarnation != seen.incarnation {
             return true;
         }
-        if self.servers[&witness].disk_replacements != disk_replacements || !own.disk().is_behind(&[seen]) {
+        let has_forgotten = self.servers[&witness].disk_replacements != disk_replacements;
+        let has_retired = [id, witness].into_iter().any(|server| self.checker.roster().is_retired(server));
+        if has_forgotten || has_retired || !own.disk().is_behind(&[seen]) {
             self.wipe_undetected_rollback(id);
         } else if own.rounds_left() == 1 {
             self.stop(id, StopCause::ProcessDies);
@@ -130,8 +135,7 @@ impl World {
     /// Checks that a server whose disk `witness` has exposed as stale really has a stale disk.
     pub(crate) fn check_exposure(&mut self, id: NodeId, witness: NodeId) {
         assert!(self.servers[&id].rollback.is_some(), "W4: {witness} makes {id} give up an intact disk");
-        let topology = self.options.topology;
-        let is_remote = !topology.roster().same_cluster(id, witness);
+        let is_remote = !self.machines().same_cluster(id, witness);
         self.coverage.see_if(is_remote, Seen::ExposedByOtherCluster);
     }
 

@@ -5,13 +5,16 @@
 //! lost, or stay down, before its peers have fetched the events that only it has. The peers cannot
 //! complete their journals then, and all other rules must hold nevertheless.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 
+use crate::base::config::Stage;
 use crate::base::hash::crc32c;
 use crate::base::types::{NodeId, ShardId, Slot};
 use crate::journal::Files;
 use crate::shard::Notice;
 use crate::sim::chaos::Simulation;
+use crate::sim::checks::checker::lineups::DecidedStep;
 use crate::sim::coverage::Seen;
 use crate::sim::faults::damage::{self, FileDamage};
 use crate::sim::world::World;
@@ -89,7 +92,7 @@ impl Simulation {
         if self.plan.swarm.keeper_stall > 0 && self.chance(self.plan.swarm.keeper_stall) {
             let id = self.any_server();
             let length_us = self.below(3_000_000);
-            let cluster = self.world.options.roster().cluster_of(id);
+            let cluster = self.world.roster().cluster_of(id);
             let all = self.world.rng.one_in(3);
             for one in cluster.filter(|one| all || *one == id) {
                 self.world.stall_keeper(one, length_us);
@@ -142,7 +145,7 @@ impl World {
 
     /// Damages a file of a server's journal, if other servers have all events of that file durably.
     fn damage_journal(&mut self, id: NodeId) {
-        let roster = self.options.roster();
+        let roster = self.roster();
         let disk = self.servers[&id].disk.inner.clone();
         let files: Vec<(u64, String)> =
             names(&disk).into_iter().filter_map(|name| Some((journal_position(&name)?, name))).collect();
@@ -209,7 +212,7 @@ impl World {
     /// that was ever sent a snapshot.
     pub(crate) fn check_synced(&self, id: NodeId, snapshot: Slot) {
         let server = &self.servers[&id];
-        let shard = self.options.roster().shard_of(id);
+        let shard = self.roster().shard_of(id);
         let end = self.checker.journal_end(shard, snapshot);
         if end > 0 && !server.was_sent_snapshot && !server.was_damaged && !server.journal_faults.has_occurred
         {
@@ -219,6 +222,35 @@ impl World {
                 "J2: {id} has a snapshot of slot {snapshot}, but has not synced this event"
             );
         }
+    }
+
+    /// Checks the journals when a step of a change is decided (M4). A switch needs whole copies on
+    /// all servers that join, and a switch or a release on a majority of the new members. They must
+    /// reach up to the step before, and may have been lost to faults since.
+    pub(crate) fn check_copies(&mut self, DecidedStep { shard, before, after, .. }: &DecidedStep) {
+        if before.epoch == after.epoch && before.stage() != Stage::Switched {
+            return;
+        }
+
+        let mut steps = self.checker.steps().iter();
+        let last = steps.find(|step| step.shard == *shard && step.after == *before).expect("it is announced");
+        let needed = 0..self.checker.journal_end(*shard, last.slot);
+        let journal = self.checker.journal(*shard);
+        let has_copy = |id: &&NodeId| {
+            let server = &self.servers[*id];
+            let mut disks = [&server.disk.inner].into_iter().chain(&server.journal_faults.earlier_disks);
+            server.journal_faults.has_occurred
+                || disks.any(|disk| first_gap(durable_parts(disk, journal), needed.clone()).is_none())
+        };
+
+        let whole = BTreeSet::from_iter(after.members.iter().filter(has_copy).copied());
+        assert!(
+            whole.is_superset(&before.joining) && whole.len() > after.members.len() / 2,
+            "M4: {shard} gets the lineup {after}, but only {whole:?} have synced the events up to {}",
+            needed.end
+        );
+        let has_skipped = before.joining.iter().any(|id| self.servers[id].was_sent_snapshot);
+        self.coverage.see_if(has_skipped && !needed.is_empty(), Seen::CopiedBeforeSwitch);
     }
 
     /// Returns the ranges of its journal that a running server has, in files and in memory.
@@ -242,7 +274,7 @@ impl World {
     /// is missing that no fault has destroyed (J2).
     pub(crate) fn has_every_part(&self, shard: ShardId) -> bool {
         let journal = self.checker.journal(shard);
-        let roster = self.options.roster();
+        let roster = self.roster();
         let applied = |id| Some(self.servers[&id].running.as_ref()?.shard.bank().ledger().head().position);
         let up = roster.servers_of(shard).filter(|id| self.servers[id].is_up());
         let complete = 0..up.filter_map(applied).max().unwrap_or_default();
@@ -250,7 +282,10 @@ impl World {
         if first_gap(parts.clone(), complete.clone()).is_none() {
             return true;
         }
-        for server in roster.servers_of(shard).map(|id| &self.servers[&id]) {
+        // M4: retired servers excuse nothing, unless damage that nobody had noticed is to blame.
+        let is_damaged = roster.servers_of(shard).any(|id| self.servers[&id].journal_faults.has_occurred);
+        let excusing = if is_damaged { self.machines() } else { &roster };
+        for server in excusing.servers_of(shard).map(|id| &self.servers[&id]) {
             let disks = server.journal_faults.earlier_disks.iter().chain([&server.disk.inner]);
             parts.extend(disks.flat_map(|disk| intact_parts(disk, journal)));
             parts.extend(server.journal_faults.doomed.iter().cloned());
@@ -282,7 +317,7 @@ impl World {
     /// Checks the hashes in the sealed files of a server whose journal is complete (J1).
     pub(crate) fn check_seals(&mut self, id: NodeId) {
         let disk = &self.servers[&id].disk.inner;
-        let shard = self.options.roster().shard_of(id);
+        let shard = self.roster().shard_of(id);
         let files = sealed_files(disk);
         for anchor in files.spans().flat_map(|span| [span.start, span.end]) {
             assert!(self.checker.has_anchor(shard, anchor), "J1: a file of {id} names {anchor:?}");

@@ -39,8 +39,9 @@ impl SimServer {
 impl Simulation {
     pub(crate) fn lose_files(&mut self) {
         let any = self.any_server();
-        let cluster: Vec<NodeId> = self.world.options.roster().cluster_of(any).collect();
-        if !cluster.iter().all(|id| self.world.servers[id].can_replace_files()) {
+        let cluster: Vec<NodeId> = self.world.roster().cluster_of(any).collect();
+        let is_changing = self.world.changing_cluster().is_some();
+        if is_changing || !cluster.iter().all(|id| self.world.servers[id].can_replace_files()) {
             return;
         }
         let per_thousand = [200, 500, 1000][self.below(3) as usize];

@@ -15,6 +15,8 @@
 //! * **Wall clocks** are up to 3 s apart, drift by 10 %, and jump, also by up to 20 s together
 //!   with their timers. One server may be wrong by years, or a whole cluster 20 years ahead.
 //! * **Coordinators** crash or pause at any step, and their sessions expire early.
+//! * **Members** of clusters change, and leaders die around the switch
+//!   ([`resizing`](crate::sim::load::resizing)).
 //! * **Queues**, windows and lock tables are small, and gateways abandon requests.
 //!
 //! In half of the runs, a minority of each cluster stays down after the faults have ended.
@@ -94,9 +96,7 @@ impl Simulation {
             // Clients still reach the server while its cluster continues without it, so its answers
             // after the stall may be stale (P5).
             if self.world.rng.one_in(2) {
-                let topology = self.world.options.topology;
-                let members = topology.roster().cluster_of(id);
-                let peers: Vec<NodeId> = members.filter(|peer| *peer != id).collect();
+                let peers: Vec<NodeId> = self.world.roster().peers_of(id).collect();
                 self.cut_links(&[id], &peers);
             }
         }
@@ -152,9 +152,8 @@ impl Simulation {
             self.world.damage_wanted_value();
         }
         if self.plan.swarm.damage > 0 && self.chance(self.plan.swarm.damage.div_ceil(4)) {
-            let topology = self.world.options.topology;
             let server = self.any_server();
-            self.world.helix(topology.roster().shard_of(server));
+            self.world.helix(self.world.roster().shard_of(server));
         }
         let wipe = self.chance(self.plan.swarm.wipe);
         let damage = self.chance(self.plan.swarm.damage);
@@ -191,7 +190,7 @@ impl Simulation {
             self.world.take_image(id);
         } else if !server.is_unreliable()
             && self.world.can_spare(id)
-            && self.world.is_founded(self.world.options.roster().shard_of(id))
+            && self.world.is_founded(self.world.roster().shard_of(id))
         {
             self.world.roll_back(id);
         }
@@ -200,9 +199,8 @@ impl Simulation {
     /// Fills up one disk, or those of a whole cluster, leaving only a little space.
     fn fill_disks(&mut self) {
         let id = self.any_server();
-        let topology = self.world.options.topology;
         let all = self.world.rng.one_in(2);
-        for server in topology.roster().cluster_of(id).filter(|s| all || *s == id) {
+        for server in self.world.roster().cluster_of(id).filter(|s| all || *s == id) {
             let spare = self.below(2 * self.world.options.segment_bytes);
             self.world.fill_disk(server, spare);
         }
@@ -262,7 +260,7 @@ impl Simulation {
             self.world.network.slow_down(endpoint, by_us);
         }
         if self.plan.swarm.narrow > 0 {
-            let learner = self.world.servers.values().find(|server| server.rejoining).map(|server| server.id);
+            let learner = self.world.roster().servers().find(|id| self.world.servers[id].rejoining);
             if self.chance(if learner.is_some() { 500 } else { self.plan.swarm.narrow }) {
                 let id = learner.unwrap_or_else(|| self.any_server());
                 let bytes_per_second = 2_000 + self.below(20_000);
@@ -294,7 +292,7 @@ impl Simulation {
 
     /// Repairs some faults at random, each with the probability `mend`.
     pub(crate) fn repair_faults(&mut self) {
-        for id in self.world.options.roster().servers() {
+        for id in self.world.roster().servers() {
             // A supervisor restarts servers that die again and again.
             let watched = self.plan.swarm.relapse > 100 && self.world.servers[&id].running.is_none();
             if self.chance(if watched { 100 } else { self.plan.swarm.mend }) {

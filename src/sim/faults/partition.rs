@@ -24,18 +24,17 @@ impl World {
         let isolated = self.rng.below(count as u64) as usize;
         let other = self.rng.below(count as u64) as usize;
         let sides: Vec<bool> = endpoints.iter().map(|_| self.rng.one_in(2)).collect();
-        let topology = self.options.topology;
+        let roster = self.roster();
         // Returns a server's shard and its position on that cluster's ring. Coordinators reach
         // every server.
         let ring_position = |endpoint: &Endpoint| match endpoint {
-            Endpoint::Server(id) => {
-                let shard = topology.roster().shard_of(*id);
-                Some((shard, usize::from(id.0 - 1) % topology.roster().founding_size()))
+            Endpoint::Server(id) if roster.has_server(*id) => {
+                Some((roster.shard_of(*id), roster.cluster_of(*id).position(|other| other == *id)?))
             }
-            Endpoint::Client(_) => None,
+            _ => None,
         };
-        let are_neighbours = |a: usize, b: usize| {
-            let size = topology.roster().founding_size();
+        let are_neighbours = |shard, a: usize, b: usize| {
+            let size = roster.servers_of(shard).count();
             // A ring of three servers cuts nothing, so three servers form a line.
             a.abs_diff(b) == 1 || size > 3 && a.abs_diff(b) == size - 1
         };
@@ -56,7 +55,7 @@ impl World {
                     Seen::PartitionIsolated => (i == isolated) != (j == isolated),
                     Seen::PartitionBridge => sides[i] != sides[j] && i != isolated && j != isolated,
                     Seen::PartitionRing => match (ring_position(a), ring_position(b)) {
-                        (Some((s, x)), Some((t, y))) => s == t && !are_neighbours(x, y),
+                        (Some((s, x)), Some((t, y))) => s == t && !are_neighbours(s, x, y),
                         _ => false,
                     },
                     Seen::PartitionOneWay => i == isolated && sides[j],
@@ -71,9 +70,7 @@ impl World {
 
     /// Returns, for each peer of server `id`, the link to the peer and the link from it.
     fn links(&self, id: NodeId) -> impl Iterator<Item = [(Endpoint, Endpoint); 2]> + use<> {
-        let topology = self.options.topology;
-        let peers = topology.roster().peers_of(id);
-        peers.map(move |peer| {
+        self.roster().peers_of(id).map(move |peer| {
             let me = Endpoint::Server(id);
             let peer = Endpoint::Server(peer);
             [(me, peer), (peer, me)]

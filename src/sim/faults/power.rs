@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use crate::base::config::Lineups;
 use crate::base::config::limits::WITNESS_REACH;
 use crate::base::types::{ClientId, NodeId, Origin, ShardId, Slot, Time};
 use crate::journal;
@@ -64,10 +65,10 @@ impl World {
 
     /// Tells the servers of a random cluster to grow the bank to `total` numbered accounts.
     pub(crate) fn grow(&mut self, total: u64) {
-        let clusters = u64::from(self.options.roster().clusters());
+        let clusters = u64::from(self.roster().clusters());
         let shard = ShardId(1 + self.rng.below(clusters) as u16);
         self.note(|| format!("{shard} is to have its share of {total} accounts"));
-        for id in self.options.roster().servers_of(shard) {
+        for id in self.roster().servers_of(shard) {
             if self.servers[&id].is_up() {
                 self.push(id, Input::Grow { total });
             }
@@ -114,6 +115,7 @@ impl World {
         server.running = None;
         server.record(self.now, TraceEventKind::Down);
         server.leaves_by = None;
+        server.announced = Lineups::default();
         server.is_unplugged = false;
         server.dies_before_release = false;
         server.overwriting = OverwriteFault::None;
@@ -168,7 +170,7 @@ impl World {
 
     /// Lets the peers that reach the host of `id` find that nothing listens there.
     pub(in crate::sim) fn refuse_peers(&mut self, id: NodeId) {
-        for peer in self.options.roster().peers_of(id) {
+        for peer in self.roster().peers_of(id) {
             let is_up = self.servers.get(&peer).is_some_and(SimServer::is_up);
             if is_up && !self.network.drops(Endpoint::Server(id), Endpoint::Server(peer)) {
                 self.coverage.see(Seen::PeerStopped);
@@ -221,7 +223,7 @@ impl World {
         let limits = self.options.rollout.limits(id, limits);
         let allowed_level = self.options.rollout.allowed_level(id, now);
         let timeouts = self.options.rollout.timeouts(Some(id), now, timeouts);
-        let roster = self.options.roster();
+        let roster = self.server_file(id);
         let is_witness = self.options.rollout.has_witnesses();
         let server = self.servers.get_mut(&id).expect("a server of this topology");
         assert!(server.running.is_none(), "{id} is already running");
@@ -300,9 +302,8 @@ impl World {
     /// Exchanges the highest allowed level of rules between a server that has started and its
     /// running peers.
     fn exchange_levels(&mut self, id: NodeId) {
-        let topology = self.options.topology;
         let own = self.servers[&id].allowed_level;
-        for peer in topology.roster().peers_of(id) {
+        for peer in self.roster().peers_of(id) {
             // The first servers start before the others exist.
             let running = self.servers.get_mut(&peer).filter(|server| server.running.is_some());
             if let Some(server) = running {
@@ -353,6 +354,7 @@ impl World {
         let last = running.wal.last_slot();
         let view = Observed { restored: true, durable: true, misled, disk_damaged: false };
         self.checker.observe(&running.shard, view, |slot| running.value(slot));
+        self.checker.check_epoch(&running.shard, server.was_damaged);
         server.misreading.started(misled);
         self.coverage.see_if(misled, Seen::StartedWithWrongState);
         let copy = running.shard.bank().ledger().copy_status();
@@ -365,6 +367,7 @@ impl World {
             tap.note_restart();
         }
         server.record(self.now, TraceEventKind::Up);
+        self.follow_steps();
         self.exchange_levels(id);
         self.exchange_timeouts();
         self.note(|| format!("{id} starts: promised {promised}, decided {decided}, log up to {last}"));
@@ -380,29 +383,37 @@ impl World {
     /// Whether the cluster of `id` can lose one more server, which means that the lost and damaged
     /// servers remain a minority.
     pub(crate) fn can_spare(&self, id: NodeId) -> bool {
-        self.missing_voters(id) < self.options.topology.roster().founding_spare()
+        self.is_minority_with(id, |member| self.is_missing(member))
+    }
+
+    /// Whether one more server than those that are `faulty` is a minority of every set of members
+    /// to which `id` belongs. Returns false for a server that is not listed.
+    fn is_minority_with(&self, id: NodeId, faulty: impl Fn(NodeId) -> bool) -> bool {
+        let electorates = self.electorates(self.machines().shard_of(id));
+        let mut own = electorates.iter().filter(|members| members.contains(&id));
+        self.checker.roster().has_server(id)
+            && own.all(|members| members.iter().filter(|member| faulty(**member)).count() < members.len() / 2)
     }
 
     /// Whether the cluster of `id` needs all its servers to finish its founding (W3). This can
     /// outlast the decision, if a server has missed the entry and another one's disk has failed.
     pub(crate) fn needs_all_founders(&self, id: NodeId) -> bool {
-        let roster = self.options.roster();
+        let roster = self.roster();
         let is_interrupted = roster.cluster_of(id).any(|member| self.lacks_founding(member));
-        !self.is_founded(roster.shard_of(id))
-            || (is_interrupted && self.missing_voters(id) > roster.founding_spare())
+        let missing = roster.cluster_of(id).filter(|member| self.is_missing(*member)).count();
+        !self.is_founded(roster.shard_of(id)) || (is_interrupted && missing > roster.founding_spare())
     }
 
-    /// The number of servers in the cluster of `id` that cannot be relied on to vote.
-    fn missing_voters(&self, id: NodeId) -> usize {
-        let members = self.options.topology.roster().cluster_of(id);
-        members.filter(|m| self.servers[m].is_unreliable() || self.lacks_founding(*m)).count()
+    /// Whether a server cannot be relied on to vote.
+    fn is_missing(&self, id: NodeId) -> bool {
+        self.servers[&id].is_unreliable() || self.lacks_founding(id)
     }
 
     /// Whether a server has yet to accept the founding entry (the first entry of a new bank) that
     /// its peers have decided. Until then it votes on nothing, so its cluster needs all other
     /// servers (W3).
     pub(crate) fn lacks_founding(&self, id: NodeId) -> bool {
-        let shard = self.options.roster().shard_of(id);
+        let shard = self.machines().shard_of(id);
         self.needs_founding(shard)
             && self.is_founded(shard)
             && self.servers[&id].disk_replacements == 0
@@ -439,28 +450,25 @@ impl World {
     fn insert_new_disk(&mut self, id: NodeId) {
         // Half of the new disks are formatted by the server itself, when it starts with `--format`.
         // Before the founding entry is decided, all new disks are.
-        let founded = self.is_founded(self.options.roster().shard_of(id));
+        let founded = self.is_founded(self.roster().shard_of(id));
         let replaces = founded && (self.options.seed + self.servers[&id].disk_replacements).is_multiple_of(2);
         self.insert_disk(id, if replaces { Origin::Replacement } else { Origin::Provisional });
     }
 
     pub(crate) fn insert_disk(&mut self, id: NodeId, origin: Origin) {
         let Options { topology, segment_bytes, .. } = self.options;
+        let shard = self.machines().shard_of(id);
+        let file = self.changes.latest_file();
         let server = self.server(id);
         server.swap_disk(SimDisk::default());
+        // M5: only the file tells an empty disk that its cluster has changed.
+        server.file = file;
         server.rejoining = true;
         server.disk_replacements += 1;
         // No promise has been sent with the new disk yet.
         server.sent_promises = SentPromises::default();
         let incarnation = first_disk(id).0 | u128::from(server.disk_replacements) << 16;
-        let identity = DirectoryIdentity {
-            cluster_id: 1,
-            topology,
-            server: id,
-            shard: topology.roster().shard_of(id),
-            incarnation,
-            origin,
-        };
+        let identity = DirectoryIdentity { cluster_id: 1, topology, server: id, shard, incarnation, origin };
         Wal::format(server.disk.clone(), identity, segment_bytes).expect("an empty disk");
         self.checker.acceptances.forget(id, Slot::ZERO);
         self.note(|| format!("{id} gets a new disk"));
@@ -505,15 +513,12 @@ impl World {
     /// This affects only a minority of a cluster, and never a leader, because a leader with a wrong
     /// state gives wrong answers.
     pub(crate) fn restart_with_memory_fault(&mut self, id: NodeId) {
-        let topology = self.options.topology;
-        let members = topology.roster().cluster_of(id);
-        let wrong = |m: &NodeId| {
-            self.servers[m].misreading.has_occurred() || self.servers[m].is_unreliable() || *m == id
+        let is_wrong = |m: NodeId| {
+            m != id && (self.servers[&m].misreading.has_occurred() || self.servers[&m].is_unreliable())
         };
-        let leads = self.servers[&id].leads();
-        if members.filter(wrong).count() >= topology.roster().founding_majority()
+        if !self.is_minority_with(id, is_wrong)
             || self.servers[&id].is_unreliable()
-            || leads
+            || self.servers[&id].leads()
         {
             return;
         }

@@ -192,8 +192,8 @@ impl Simulation {
 
     fn begin_scenario(&mut self) {
         let leader = self.any_leader();
-        let topology = self.world.options.topology;
-        let mut others: Vec<NodeId> = topology.roster().peers_of(leader).collect();
+        let roster = self.world.roster();
+        let mut others = Vec::from_iter(roster.peers_of(leader).filter(|peer| roster.is_member(*peer)));
         let is_healthy =
             |id: &NodeId| self.world.servers[id].is_up() && !self.world.servers[id].is_unreliable();
         if others.len() < 2 || !is_healthy(&leader) || !others.iter().all(is_healthy) {
@@ -232,7 +232,7 @@ impl Simulation {
 
     /// W3: cuts off a minority, and prepares the loss of a disk in the remaining majority.
     fn isolate(&mut self, leader: NodeId, mut others: Vec<NodeId>) {
-        let unaware = others.split_off(self.world.options.roster().founding_majority() - 1);
+        let unaware = others.split_off(others.len() / 2);
         let victim = others[0];
         others[0] = leader;
         self.world.note(|| format!("scenario: {unaware:?} receive nothing, and {victim} will lose its disk"));
@@ -246,7 +246,7 @@ impl Simulation {
     /// leader, before the other servers know of that entry. Then continues with `isolate` or
     /// `found_twice`.
     pub(crate) fn begin_founding_scenario(&mut self) {
-        let roster = self.world.options.roster();
+        let roster = self.world.roster();
         let new: Vec<ShardId> = roster.shards().filter(|shard| self.world.needs_founding(*shard)).collect();
         let leader = |run: &Simulation| {
             let servers = new.iter().flat_map(|shard| roster.servers_of(*shard));
@@ -400,7 +400,7 @@ impl Simulation {
 
     /// Advances event by event while `holds` is true. Returns true as soon as it is false, and
     /// false if the time `end` comes first or no event is left.
-    fn run_while(&mut self, end: Time, holds: impl Fn(&Simulation) -> bool) -> bool {
+    pub(crate) fn run_while(&mut self, end: Time, holds: impl Fn(&Simulation) -> bool) -> bool {
         while holds(self) {
             if self.world.now >= end || !self.world.step() {
                 return false;

@@ -86,16 +86,16 @@ impl World {
 
 impl Simulation {
     pub(crate) fn set_wall_clocks(&mut self) {
-        for id in self.world.options.roster().servers() {
+        for id in self.world.roster().servers() {
             self.reset_wall_clock(id);
         }
     }
 
     /// Resets a clock to its usual error. The clock of the stray server often gets an additional
     /// error of years.
-    fn reset_wall_clock(&mut self, id: NodeId) {
+    pub(crate) fn reset_wall_clock(&mut self, id: NodeId) {
         let WallFaults { spread_us, stray, ahead, .. } = self.plan.wall_faults;
-        let is_ahead = ahead == Some(self.world.options.roster().shard_of(id));
+        let is_ahead = ahead == Some(self.world.machines().shard_of(id));
         let own_years = if stray == Some(id) { [-30, 0, 3, 60][self.below(4) as usize] } else { 0 };
         let years = own_years + if is_ahead { 20 } else { 0 };
         let ahead_us = years * YEAR_US as i64 + self.below(spread_us + 1) as i64;

@@ -11,4 +11,5 @@ pub(crate) mod ledger;
 pub(crate) mod metadata;
 pub(crate) mod pipelines;
 pub(crate) mod readers;
+pub(crate) mod resizing;
 pub(crate) mod splits;

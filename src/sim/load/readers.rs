@@ -230,7 +230,7 @@ impl Simulation {
     /// bank then finds old keys and answers queries. Excuses a cluster in which faults have
     /// destroyed a part of the journal.
     pub(crate) fn finish_journals(&mut self) {
-        let roster = self.world.options.roster();
+        let roster = self.world.roster();
         if self.world.checker.events.is_empty() {
             return;
         }

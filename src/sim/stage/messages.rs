@@ -151,6 +151,10 @@ impl Stage {
         let mut label = Label::new(Endpoint::Server(from), Endpoint::Server(to));
         match message {
             PeerMessage::Paxos(message) => self.describe_paxos(&mut label, to, message),
+            PeerMessage::WholeCopy(_) => {
+                label.parts.push("I have a whole copy".into());
+                label.repeats = true;
+            }
             _ if text::is_chatter(message) => return None,
             _ => {}
         }
@@ -190,6 +194,9 @@ impl Stage {
             }
             Message::Snapshot(info) => {
                 label.add(Name::CatchUp, format_args!("snapshot of slot {}", info.slot))
+            }
+            Message::Resign { ballot } if ballot.leader().is_none() => {
+                label.add(Name::Resign, format_args!("for epoch {}", ballot.epoch()));
             }
             Message::Resign { ballot } => label.add(Name::Resign, format_args!("ballot {ballot}")),
             _ => {}

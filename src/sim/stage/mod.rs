@@ -2,6 +2,7 @@
 //! words, and strikes at the messages that the story has named.
 //!
 //! * `messages` names and describes each message, and `steps` the transactions in it.
+//! * `lineups` has the words for a change of servers.
 //! * `servers` and `coordinators` watch the turns of these.
 //! * `triggers` has the faults that wait for a message or a sync.
 //!
@@ -11,6 +12,7 @@
 //! Deliberately absent: the language of stories, which `cli::story` reads.
 
 mod coordinators;
+mod lineups;
 mod messages;
 mod servers;
 mod steps;
@@ -47,7 +49,8 @@ pub(crate) enum Topic {
 }
 
 pub(crate) struct Stage {
-    roster: Roster,
+    /// Every machine, under its cluster.
+    pub roster: Roster,
     /// Whether a receiver handles all messages that have arrived in one turn, as real servers do.
     is_batching: bool,
     /// The time from which the lines count.

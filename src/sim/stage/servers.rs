@@ -86,6 +86,7 @@ enum Write {
         slot: Slot,
         ballot: Ballot,
         replaced: Option<String>,
+        members: BTreeSet<NodeId>,
     },
     /// The value of a slot that is decided already.
     Decided,
@@ -144,15 +145,19 @@ impl Watcher<'_> {
 
         let replica = shard.replica();
         let mut view = self.stage.servers.remove(&self.id).unwrap_or_default();
-        if replica.promised() > view.promised {
+        // The start of an epoch is told with the switch.
+        if replica.promised() > view.promised && replica.promised().leader().is_some() {
             self.writes.push(match replica.standing(self.now) {
                 Standing::Following(leader) => Write::Following(replica.promised(), leader),
                 _ => Write::Promise(replica.promised()),
             });
         }
+        // A leader that decides a switch has stepped down by now.
+        let has_switched = replica.promised().epoch() > view.promised.epoch();
+        let leads = view.is_leader && (replica.is_leader() || has_switched);
         for slot in (view.applied.0 + 1..=shard.bank().applied().0).map(Slot) {
             let vote = view.votes.remove(&slot).map(|(_, value)| value);
-            self.tell_decision(shard, slot, vote, view.is_leader && replica.is_leader());
+            self.tell_decision(shard, slot, vote, leads);
         }
         view.applied = shard.bank().applied();
         for slot in (view.applied.0 + 1..=replica.position().0).map(Slot) {
@@ -211,7 +216,8 @@ impl Watcher<'_> {
         if let Some(value) = described.filter(|_| shard.replica().is_leader()) {
             self.proposals.push(format!("{} proposes {value} for slot {slot}", self.id));
         }
-        self.writes.push(Write::Vote { slot, ballot: *ballot, replaced });
+        let members = shard.replica().lineup().members.clone();
+        self.writes.push(Write::Vote { slot, ballot: *ballot, replaced, members });
     }
 
     fn before_sync(&mut self) {
@@ -236,7 +242,9 @@ impl Watcher<'_> {
                 Write::Following(ballot, leader) => {
                     self.tell(format!("{id} hears of ballot {ballot}, and follows {leader}"))
                 }
-                Write::Vote { slot, ballot, replaced } => self.tell_vote(slot, ballot, replaced),
+                Write::Vote { slot, ballot, replaced, members } => {
+                    self.tell_vote(slot, ballot, replaced, &members)
+                }
                 Write::Decided => {}
             }
         }
@@ -244,7 +252,13 @@ impl Watcher<'_> {
         self.suffer(crash);
     }
 
-    fn tell_vote(&mut self, slot: Slot, ballot: Ballot, replaced: Option<String>) {
+    fn tell_vote(
+        &mut self,
+        slot: Slot,
+        ballot: Ballot,
+        replaced: Option<String>,
+        members: &BTreeSet<NodeId>,
+    ) {
         let roster = &self.stage.roster;
         let view = self.stage.slots.entry((roster.shard_of(self.id), slot)).or_default();
         let voters = view.voters.entry(ballot).or_default();
@@ -252,7 +266,7 @@ impl Watcher<'_> {
 
         let mut text = format!("{} accepts slot {slot}", self.id);
         text.extend(replaced.map(|old| format!(", and drops {old}")));
-        if voters.len() >= roster.founding_majority() && !view.is_chosen {
+        if voters.intersection(members).count() > members.len() / 2 && !view.is_chosen {
             view.is_chosen = true;
             text += ", so a majority has chosen it";
         }
@@ -278,6 +292,9 @@ impl Watcher<'_> {
                 });
             }
             paxos::Event::LostLeadership { why, .. } => self.tell(format!("{id} steps down: {why}")),
+            paxos::Event::Switched { epoch } => {
+                self.tell(format!("{id} enters epoch {epoch}, and refuses all earlier ballots"));
+            }
             paxos::Event::Ignored { from, what } if from == id => self.tell(format!("{id} ignores {what}")),
             paxos::Event::NoSpace { what } => {
                 self.stage.tell_once(self.now, format!("{id} has no space for {what}"))

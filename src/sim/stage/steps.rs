@@ -1,8 +1,9 @@
 //! The *steps* of transactions in requests and slots, and their effects on a shard. All other
-//! blocks are bookkeeping.
+//! blocks are bookkeeping, except those that change the servers.
 
 use std::fmt;
 
+use super::lineups::DecidedLineups;
 use crate::bank::command::{self, Command, Intent, TxnRange};
 use crate::bank::{Bank, KeyAnswer, TxnStatus};
 use crate::base::types::{Ballot, ShardId, Slot, Transfer, TxnId, Value};
@@ -86,6 +87,7 @@ pub(super) struct Transactions {
     /// The first decided step that has set a transaction's status in a shard. The flag separates
     /// outcomes from the steps before them.
     first_steps: VecMap<(ShardId, TxnId, bool), Purpose>,
+    lineups: DecidedLineups,
 }
 
 impl Transactions {
@@ -107,7 +109,8 @@ impl Transactions {
 
     /// Describes the steps in `value`. Returns `None` if it has only bookkeeping.
     pub(super) fn describe(&self, value: &Value) -> Option<String> {
-        let steps = Vec::from_iter(self.steps(value).iter().map(Step::to_string));
+        let mut steps = Vec::from_iter(self.steps(value).iter().map(Step::to_string));
+        steps.extend(self.lineups.describe(value));
         (!steps.is_empty()).then(|| steps.join(", "))
     }
 
@@ -153,7 +156,8 @@ impl Transactions {
 
     /// Describes what the steps of a slot have done to `bank`, which is the first to apply it.
     pub(super) fn effects(&mut self, shard: ShardId, value: &Value, bank: &Bank) -> Vec<String> {
-        self.steps(value).into_iter().map(|step| self.effect(shard, step, bank)).collect()
+        let changes = self.lineups.effects(shard, value, bank.lineup());
+        self.steps(value).into_iter().map(|step| self.effect(shard, step, bank)).chain(changes).collect()
     }
 
     fn effect(&mut self, shard: ShardId, Step { id, purpose, subject }: Step, bank: &Bank) -> String {

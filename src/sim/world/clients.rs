@@ -5,6 +5,7 @@ use std::ops::Range;
 
 use crate::bank::Fingerprint;
 use crate::bank::command::Intent;
+use crate::base::config::Roster;
 use crate::base::types::{AccountId, KeyText, NodeId, Reason, Slot, Time, Transfer, TxnId};
 use crate::base::vec_map::VecMap;
 use crate::coordinator::message::ShardRequest;
@@ -158,6 +159,8 @@ pub struct SimClient {
     pub paused: bool,
     pub submissions: VecMap<u64, SubmittedOp>,
     pub clock: SimClock,
+    /// The servers that the coordinator has been told of.
+    pub(crate) roster: Roster,
     /// Whether this coordinator replaces one that died.
     successor: bool,
     spinning: u32,
@@ -172,9 +175,10 @@ impl World {
         let timeouts = self.options.rollout.timeouts(None, self.now, timeouts);
         let shown = if odd_clocks { self.rng.below(1 << 40) } else { 0 };
         let clock = SimClock::new(Time(shown));
+        let roster = self.client_file();
         let coordinator =
             Coordinator::new(topology, self.checker.account_map.clone(), timeouts, clock.local(self.now))
-                .with_roster(self.options.roster(), clock.local(self.now))
+                .with_roster(roster.clone(), clock.local(self.now))
                 .with_limits(limits);
         let client = SimClient {
             coordinator: if self.options.has_final_refusals {
@@ -186,6 +190,7 @@ impl World {
             paused: false,
             submissions: VecMap::new(),
             clock,
+            roster,
             successor: !self.departed.is_empty(),
             spinning: 0,
         };

@@ -89,12 +89,15 @@ impl World {
     fn check_durable(&mut self, id: NodeId, JournalProgress { written, synced, .. }: JournalProgress) {
         let server = self.server(id);
         server.journal_written = server.journal_written.max(written);
-        let roster = self.options.roster();
-        let copies =
-            roster.cluster_of(id).filter(|peer| self.servers[peer].journal_written >= synced).count();
+
+        // M1: members count only for the events up to the end of their epoch.
+        let shard = self.machines().shard_of(id);
+        let epochs = self.checker.epochs(shard);
+        let first = epochs.iter().rposition(|epoch| self.checker.journal_end(shard, epoch.start) < synced);
+        let has_copy = |member: &NodeId| self.servers[member].journal_written >= synced;
         assert!(
-            copies >= roster.founding_majority(),
-            "J2: {id} relies on {copies} copies of the events up to {synced}"
+            epochs[first.unwrap_or(0)..].iter().any(|epoch| epoch.has_majority(has_copy)),
+            "J2: {id} relies on a minority of copies of the events up to {synced}"
         );
     }
 

@@ -8,6 +8,7 @@ pub(crate) mod clock;
 pub(crate) mod connections;
 pub(crate) mod disk;
 pub(crate) mod journal;
+pub(crate) mod lineups;
 pub(crate) mod network;
 pub(crate) mod old_logs;
 pub(crate) mod outbox;
@@ -38,6 +39,7 @@ use crate::sim::workload::SplitMix64;
 use crate::sim::world::clients::{SimClient, SubmittedOp};
 use crate::sim::world::clock::SimClock;
 use crate::sim::world::connections::Connections;
+use crate::sim::world::lineups::Changes;
 use crate::sim::world::network::{Endpoint, Obstacle, Packet, SimNetwork, Weather};
 use crate::sim::world::old_logs::OldLogs;
 use crate::sim::world::rollout::Rollout;
@@ -88,7 +90,7 @@ pub struct Options {
 }
 
 impl Options {
-    /// All clusters, the added ones included.
+    /// All clusters, the added ones included, with their first servers.
     pub fn roster(&self) -> Roster {
         self.topology.roster().with_clusters(self.topology.clusters + self.added_clusters)
     }
@@ -119,6 +121,7 @@ pub struct World {
     pub chatter: bool,
     pub(crate) events: Schedule,
     pub(crate) connections: Connections,
+    pub(crate) changes: Changes,
     /// For each transaction in doubt, the servers that are currently recovering it.
     pub(crate) recoverers: VecMap<TxnId, BTreeSet<NodeId>>,
     /// The number of pieces of the largest snapshot that a server was offered.
@@ -168,6 +171,7 @@ impl World {
             chatter: false,
             events: Schedule::default(),
             connections: Connections::default(),
+            changes: Changes::new(roster.clone()),
             recoverers: VecMap::new(),
             max_pieces: 0,
             thread_lag_us: 0,
@@ -268,6 +272,8 @@ impl World {
             WorldEvent::Wake(_) => {}
             WorldEvent::Keeper(id) => self.keeper_turn(id),
             WorldEvent::Reader(id) => self.reader_turn(id),
+            WorldEvent::RepeatRequest => self.repeat_request(),
+            WorldEvent::Join(id) => self.join(id),
             WorldEvent::ConnectTimeout { owner, server, connection } => {
                 let is_open = self.connections.get_open(owner, server).is_some();
                 if self.connections.has(owner, server, connection) && !is_open {
@@ -367,7 +373,19 @@ impl World {
             return Some(Obstacle::Down(to));
         }
 
+        if let Endpoint::Server(id) = to
+            && self.has_changed()
+            && matches!(
+                packet,
+                Packet::Peer(_) | Packet::Testimony(_) | Packet::Open(_) | Packet::Request(..)
+            )
+            && !self.greet(id, from)
+        {
+            return Some(Obstacle::Closed);
+        }
+
         match (packet, to, from) {
+            (Packet::Lineups(lineups), ..) => self.receive_lineups(to, lineups),
             (Packet::Peer(message), Endpoint::Server(id), Endpoint::Server(from)) => {
                 self.see_message(id, &message);
                 self.push(id, Input::Peer { from, message });
@@ -503,7 +521,8 @@ impl World {
                 return Some(format!("K{id} waits for {:?}, has {:?}", submission.op, submission.outcomes));
             }
         }
-        for server in self.servers.values().filter(|s| s.is_up()) {
+        let roster = self.roster();
+        for server in self.servers.values().filter(|s| s.is_up() && roster.has_server(s.id)) {
             let Some(RunningServer { shard, .. }) = &server.running else { continue };
             // `rejoining` alone proves nothing: in an idle cluster, a vote for another disk that
             // will never be decided keeps it set.
@@ -514,7 +533,7 @@ impl World {
             if server.busy_until.0 > self.now.0 + self.options.sync_us.1.max(500_000) {
                 return Some(format!("{} is stalled", server.id));
             }
-            let all = self.checker.decided(self.options.roster().shard_of(server.id));
+            let all = self.checker.decided(roster.shard_of(server.id));
             if shard.bank().applied() != all {
                 let id = server.id;
                 let applied = shard.bank().applied();
@@ -525,7 +544,6 @@ impl World {
             }
         }
         // Without a leader, it is unknown which votes exist and which accounts they will lock.
-        let roster = self.options.roster();
         let led =
             |server: &SimServer| server.running_if_up().is_some_and(|r| r.shard.is_established_leader());
         for shard in roster.shards() {

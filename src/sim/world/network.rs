@@ -12,7 +12,7 @@ use std::fmt;
 use std::time::Duration;
 
 use crate::base::codec::{self, kind};
-use crate::base::config::limits;
+use crate::base::config::{Lineups, limits};
 use crate::base::types::{ClientId, NodeId, Time};
 use crate::base::vec_map::VecMap;
 use crate::coordinator::message::{ShardRequest, ShardResponse};
@@ -58,6 +58,8 @@ pub enum Packet {
     Close(ClientId),
     /// The server is down, or does not know the connection.
     Reset(ClientId),
+    /// What a dialled server knows about changes of servers.
+    Lineups(Lineups),
 }
 
 impl Packet {

@@ -25,6 +25,10 @@ pub(crate) enum WorldEvent {
     Keeper(NodeId),
     /// The thread that reads a server's journal does its next piece of work.
     Reader(NodeId),
+    /// The operator repeats the request for a change of servers, unless it has taken effect.
+    RepeatRequest,
+    /// The operator starts a server that has been announced.
+    Join(NodeId),
     ConnectTimeout {
         owner: Endpoint,
         server: NodeId,

@@ -1,5 +1,6 @@
 //! A simulated server: its disk, its core while it runs, and its faults.
 
+use crate::base::config::Lineups;
 use crate::base::types::{ClientId, NodeId, Slot, Time, Value};
 use crate::base::vec_map::VecMap;
 use crate::shard::{Input, Shard};
@@ -177,6 +178,10 @@ pub struct SimServer {
     pub spinning: u32,
     /// The number of consecutive turns that have read the disk without any input.
     pub reading: u32,
+    /// The version of its configuration file, as a number of steps in changes of servers.
+    pub file: usize,
+    /// The lineups that this process has passed on.
+    pub announced: Lineups,
     pub tap: Option<ServerTap>,
 }
 

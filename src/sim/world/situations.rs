@@ -118,7 +118,7 @@ impl World {
 
     /// Whether a server has too many unwritten events, while no disk of its cluster is full.
     fn is_crowded_by_events(&self, id: NodeId) -> bool {
-        let mut cluster = self.options.roster().cluster_of(id).map(|id| &self.servers[&id]);
+        let mut cluster = self.roster().cluster_of(id).map(|id| &self.servers[&id]);
         let unwritten = self.servers[&id].running.iter().flat_map(|running| running.shard.unwritten_events());
         unwritten.map(|piece| piece.bytes.len() as u64).sum::<u64>() > self.options.limits.unwritten_bytes
             && cluster.all(|server| !server.disk.inner.is_bounded())
@@ -227,7 +227,7 @@ impl World {
         self.coverage.see_if(is_old && !running.shard.bank().locks().is_empty(), Seen::RaisedInDoubt);
         self.coverage.see_if(is_old && !running.shard.replica().has_space(), Seen::RaisedOnFullDisk);
 
-        for server in self.options.roster().cluster_of(leader) {
+        for server in self.roster().cluster_of(leader) {
             let allowed = match self.servers[&server].allowed_level {
                 0 => {
                     self.coverage.see(if is_old {

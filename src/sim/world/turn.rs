@@ -114,7 +114,9 @@ impl World {
             log.has_struck() && done.is_ok() && server.overwriting == OverwriteFault::WriteIsLost;
         let died_overwriting = log.has_struck() && done.is_err();
         let appended = log.appended;
-        if !meter.exempt(|| self.check_turn(id, done.is_ok(), &appended)) {
+        let may_continue = meter.exempt(|| self.check_turn(id, done.is_ok(), &appended));
+        self.follow_steps();
+        if !may_continue {
             return self.crash(id);
         }
         let done = done.and_then(|()| self.tend_journal(id, &mut outbox));
@@ -152,6 +154,7 @@ impl World {
             self.crash(id);
         } else {
             self.wake(Endpoint::Server(id), wake);
+            self.spread_lineups(id);
         }
     }
 
@@ -170,9 +173,12 @@ impl World {
             appended.iter().rfind(|(own, _)| disk_damaged && *own == slot).map(|(_, value)| value.clone())
         };
         for (_, value) in appended.iter().filter(|_| running.shard.replica().is_leader()) {
-            self.checker.leader_stores(running.shard.shard(), value);
+            self.checker.leader_stores(running.shard.shard(), running.shard.replica().promised(), value);
         }
         self.checker.observe(&running.shard, observed, |slot| running.value(slot).or_else(|| lost(slot)));
+        if durable {
+            self.checker.check_epoch(&running.shard, server.was_damaged);
+        }
         // W2: the next record has to say how far slots are decided. Otherwise a recovery would
         // conclude less from the record than it proves.
         let said = running.wal.decided();
@@ -278,8 +284,7 @@ impl World {
         let is_caused = server.disk.is_dead() || is_damaged || is_injected;
         assert!(is_caused || drive::divergence(error).is_some(), "P4: {id} stops for no reason: {error}");
         if let Some(divergence) = drive::divergence(error) {
-            let topology = self.options.topology;
-            let mut members = topology.roster().cluster_of(id);
+            let mut members = self.machines().cluster_of(id);
             let peer_was_misled = members.any(|m| m != id && self.servers[&m].misreading.has_occurred());
             let misled = self.servers[&id].misreading.is_present();
             self.checker.check_stop(divergence, misled, peer_was_misled);

@@ -79,7 +79,10 @@ impl Checker {
         match block {
             Command::Raise(time) => {
                 let by_shard = self.logs.iter().any(|log| log.journal.time >= time);
-                let by_clocks = self.roster.shards().any(|any| self.clocks_have_reached(any, time));
+                // The reader may have got the time from earlier members.
+                let by_clocks = self.roster.shards().any(|any| {
+                    self.epochs(any).iter().any(|epoch| self.clocks_have_reached(any, &epoch.members, time))
+                });
                 assert!(
                     by_shard || by_clocks,
                     "J4: {shard} is raised to {time}, beyond all shards and clocks"

@@ -10,6 +10,7 @@ mod growth;
 mod journal;
 mod keys;
 mod ledger;
+pub(crate) mod lineups;
 mod lookups;
 mod mentions;
 mod raise;
@@ -34,6 +35,7 @@ use crate::sim::checks::acceptances::Acceptances;
 use crate::sim::checks::checker::journal::ExpectedJournal;
 use crate::sim::checks::checker::keys::KeyHistory;
 use crate::sim::checks::checker::ledger::ExpectedLedger;
+use crate::sim::checks::checker::lineups::DecidedStep;
 use crate::sim::checks::checker::mentions::TxnHistory;
 use crate::sim::checks::checker::splits::SplitHistory;
 use crate::sim::checks::checker::votes::SentVotes;
@@ -84,7 +86,9 @@ pub(crate) struct Observed {
 
 pub struct Checker {
     topology: Topology,
+    /// The servers after all decided slots.
     roster: Roster,
+    steps: Vec<DecidedStep>,
     map: BucketMap,
     pub(crate) account_map: AccountMap,
     logs: Vec<ExpectedShard>,
@@ -158,6 +162,7 @@ impl Checker {
         Checker {
             topology,
             roster: roster.clone(),
+            steps: Vec::new(),
             map: topology.placement().founding_map(),
             account_map: topology.unmoved(),
             logs: logs.collect(),
@@ -308,6 +313,7 @@ impl Checker {
             self.unchecked.insert((shard, slot));
         }
         self.decide(shard, slot, value);
+        self.follow_lineups(shard, slot, value);
     }
 
     fn digest(&self, shard: ShardId, slot: Slot) -> u64 {
@@ -333,7 +339,8 @@ impl Checker {
             for (_, digest) in &divergence.others {
                 let stopped = self.stopped.entry((shard, divergence.slot, *digest)).or_default();
                 stopped.insert(divergence.server);
-                let few = stopped.len() < self.roster.founding_majority();
+                let members = self.acceptances.epochs(shard).last().expect("a cluster has a first epoch");
+                let few = !members.has_majority(|member| stopped.contains(member));
                 assert!(
                     few,
                     "P4: a majority was right, but all of its servers stopped: {stopped:?}, {divergence}"

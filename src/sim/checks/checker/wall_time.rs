@@ -9,11 +9,11 @@
 //! Slow disks stretch only the bound for a leader whose timer gains (P6). The check derives that
 //! stretch from the times that the world has charged.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::bank::command::{self, Command};
-use crate::base::types::{NodeId, ShardId, Time, Value};
+use crate::base::types::{Ballot, NodeId, ShardId, Time, Value};
 use crate::base::vec_map::VecMap;
 use crate::sim::checks::bounds;
 use crate::sim::checks::checker::Checker;
@@ -143,24 +143,29 @@ impl Checker {
 
     /// Returns the highest value of `figure` among the timers of a shard's cluster.
     fn worst_timer(&self, shard: ShardId, figure: fn(&Timer) -> Duration) -> Duration {
-        let timers = self.roster.servers_of(shard).filter_map(|server| self.walls.timers.get(&server));
-        timers.map(figure).max().unwrap_or_default()
+        let timers = self.walls.timers.iter().filter(|(server, _)| self.roster.shard_of(**server) == shard);
+        timers.map(|(_, timer)| figure(timer)).max().unwrap_or_default()
     }
 
-    /// Compares the wall time in a value that the leader of `shard` stores with the clocks, unless
-    /// that time has been proposed before.
-    pub(crate) fn leader_stores(&mut self, shard: ShardId, value: &Value) {
+    /// Compares the wall time in a value that the leader of `shard` stores in `ballot` with
+    /// the clocks of that ballot's members, unless that time has been proposed before.
+    pub(crate) fn leader_stores(&mut self, shard: ShardId, ballot: Ballot, value: &Value) {
         let Some(wall) = wall_time_in(value) else { return };
         if self.walls.proposals.contains_key(&(shard, wall)) {
             return;
         }
 
-        let clocks = self.roster.servers_of(shard).filter_map(|server| self.walls.shown.get(&server));
+        // The only new member may decide its switch and lead again within one turn.
+        let epoch = self.epochs(shard).get(ballot.epoch() as usize);
+        let members =
+            epoch.map_or_else(|| self.roster.lineup(shard).future_members(), |epoch| epoch.members.clone());
+
+        let clocks = members.iter().filter_map(|server| self.walls.shown.get(server));
         let mut times = Vec::from_iter(clocks.map(|clock| self.walls.now + clock.least_seen_lead));
         times.sort_unstable_by(|one, other| other.cmp(one));
-        let passed = times.get(self.roster.founding_majority() - 1).copied().unwrap_or_default();
+        let passed = times.get(members.len() / 2).copied().unwrap_or_default();
 
-        let proposal = Proposal { is_reached: self.clocks_have_reached(shard, wall), passed };
+        let proposal = Proposal { is_reached: self.clocks_have_reached(shard, &members, wall), passed };
         self.walls.proposals.insert((shard, wall), proposal);
     }
 
@@ -180,8 +185,9 @@ impl Checker {
         );
     }
 
-    /// Whether a majority of the clocks of the shard's cluster may have shown the time `wall`.
-    pub(super) fn clocks_have_reached(&self, shard: ShardId, wall: u64) -> bool {
+    /// Whether a majority of the clocks of these `members` of a shard may have shown the time
+    /// `wall`.
+    pub(super) fn clocks_have_reached(&self, shard: ShardId, members: &BTreeSet<NodeId>, wall: u64) -> bool {
         let by_clock =
             self.worst_timer(shard, |timer| timer.configured_election) * bounds::CLOCK_LEAD_TIMEOUTS;
         let by_timer = self.worst_timer(shard, |timer| timer.longest_election) * bounds::TIMER_LEAD_TIMEOUTS;
@@ -189,9 +195,8 @@ impl Checker {
         let bound = (by_clock + gain).min(by_timer) + self.walls.offset;
 
         let earliest = wall.saturating_sub(bound.as_nanos() as u64);
-        let clocks = self.roster.servers_of(shard).filter_map(|server| self.walls.shown.get(&server));
-        clocks.filter(|clock| self.walls.now + clock.greatest_lead >= earliest).count()
-            >= self.roster.founding_majority()
+        let clocks = members.iter().filter_map(|server| self.walls.shown.get(server));
+        clocks.filter(|clock| self.walls.now + clock.greatest_lead >= earliest).count() > members.len() / 2
     }
 
     /// Checks the wall time in a decided slot, and returns it. Returns `None` if the slot has none.
@@ -200,7 +205,7 @@ impl Checker {
         // A leader may send a value, and die before it stores it.
         let is_reached = match self.walls.proposals.get(&(shard, wall)) {
             Some(proposal) => proposal.is_reached,
-            None => self.clocks_have_reached(shard, wall),
+            None => self.clocks_have_reached(shard, self.members(shard), wall),
         };
         assert!(
             is_reached,

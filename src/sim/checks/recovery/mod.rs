@@ -61,10 +61,10 @@ impl Disasters {
         if !self.rng.one_in(4) {
             return;
         }
-        let roster = world.options.roster();
+        let roster = world.roster();
         let mut sample = Vec::new();
         for shard in roster.shards() {
-            let server = roster.servers_of(shard).nth(self.rng.below(roster.founding_size() as u64) as usize);
+            let server = roster.members_of(shard).nth(self.rng.below(roster.size_of(shard) as u64) as usize);
             let log = server.and_then(|server| log_of(world, server)).unwrap_or_default();
             sample.push((world.checker.values(shard).len(), log));
         }

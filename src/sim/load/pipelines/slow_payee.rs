@@ -23,7 +23,7 @@ impl Simulation {
             return;
         }
         let Some(client) = self.world.clients.keys().next().copied() else { return };
-        let roster = self.world.options.roster();
+        let roster = self.world.roster();
         let mut shards: Vec<ShardId> = self.world.checker.map().owners().collect();
         shards.sort_by_key(|shard| roster.servers_of(*shard).filter_map(|id| self.world.wall_time(id)).min());
         let [behind, .., ahead] = shards[..] else { return };
