@@ -9,6 +9,7 @@ mod journal;
 mod moments;
 mod moves;
 mod network;
+mod resized;
 mod setbacks;
 
 use std::assert_matches;

@@ -11,7 +11,6 @@ use std::time::Duration;
 use super::report::Differences;
 use crate::base::types::NodeId;
 use crate::journal::AuditRequest;
-use crate::node::health::poll::learn_servers;
 use crate::operate::configuration;
 use crate::terminal::exit::CommandError;
 use crate::terminal::print;
@@ -23,11 +22,10 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Asks each server to verify its damaged files, and prints a note on what happens next.
 pub(super) fn request(config: &Path, differences: &Differences) -> Result<(), CommandError> {
-    let mut context = configuration::load(config)?.context;
-    learn_servers(&mut context);
+    let context = &configuration::load_current(config)?.context;
     for server in context.roster().servers() {
         let Some(positions) = differences.damaged_at(&server.to_string()) else { continue };
-        match request_verification(&context, server, positions) {
+        match request_verification(context, server, positions) {
             Ok(()) => print::note(format_args!(
                 "{server} verifies these files now, and fetches damaged ones from its cluster; audit again once it is ready"
             )),

@@ -16,8 +16,7 @@ use crate::base::types::{NodeId, ShardId};
 use crate::journal::cold::reported_error;
 use crate::journal::{AuditAnswer, AuditRequest, AuditedState, JournalCopy};
 use crate::ledger::Account;
-use crate::node::health::poll::{learn_servers, poll_while_settling};
-use crate::node::health::text::BankHealth;
+use crate::node::health::poll::{learn_and_look, poll_while_settling};
 use crate::operate::backup::{
     StoredBackup, find_manifest, journal_dir, journal_disk, members, read_for_audit,
 };
@@ -234,13 +233,7 @@ impl AuditSources {
 
     fn of_servers(config: &Path) -> Result<AuditSources, CommandError> {
         let mut context = configuration::load(config)?.context;
-        let (answers, health) = poll_while_settling(|| {
-            let answers = learn_servers(&mut context);
-            let statuses =
-                answers.iter().filter_map(|(server, status)| Some((*server, status.as_ref().ok()?)));
-            let health = BankHealth::new(context.topology, context.roster(), &statuses.collect());
-            (answers, health)
-        });
+        let (answers, health) = poll_while_settling(|| learn_and_look(&mut context));
         let context = &context;
         if answers.values().all(|answer| matches!(answer, Err(AskError::Unreachable(_)))) {
             let advice = advise_start(context, config);

@@ -6,11 +6,11 @@ use std::path::Path;
 use serde::Deserialize;
 use toml::Spanned;
 
-use crate::base::config::{AccountMap, Lineups};
+use crate::base::config::AccountMap;
 use crate::base::types::{AccountId, NodeId, ShardId};
 use crate::client::config_file;
 use crate::net::context::Context;
-use crate::operate::configuration;
+use crate::operate::{configuration, server_list};
 use crate::terminal::print::layout::{cluster, joined};
 
 const ACCOUNTS_PER_LINE: usize = 10;
@@ -36,43 +36,11 @@ pub(super) fn without_table(text: &str, name: &str) -> String {
 ///
 /// The result is no valid configuration, for example because an address is unknown.
 pub(super) fn with_servers(text: &str, context: &Context) -> Result<String, String> {
-    let mut lines = Vec::new();
-    for (server, endpoints) in &context.addresses {
-        let fields = ["peer", "client", "admin"].into_iter().zip(endpoints.all());
-        let fields = joined(fields.map(|(name, address)| format!("{name} = {:?}", address.to_string())));
-        lines.push(format!("{server} = {{ {fields} }}"));
-    }
-
     let listed =
         context.preferred_leaders.iter().copied().filter(|server| context.addresses.contains_key(server));
     let text = with_preferred_leaders(text, &listed.collect()).map_err(|e| e.to_string())?;
-    let text = with_server_tables(&text, &lines, &context.lineups);
+    let text = server_list::with_servers(&text, context)?;
     config_file::check(Path::new(configuration::DEFAULT), &text).map(|_| text)
-}
-
-/// Returns `text` with these `lines` in `[servers]`, and with these `lineups`.
-pub(super) fn with_server_tables(text: &str, lines: &[String], lineups: &Lineups) -> String {
-    let mut text = without_table(&without_table(text, "servers"), "lineups");
-    text += &format!("[servers]\n{}\n", lines.join("\n"));
-
-    for (shard, lineup) in lineups.iter() {
-        text += &format!(
-            "\n[lineups.{}]\nversion = {}\nepoch = {}\n",
-            cluster(shard),
-            lineup.version,
-            lineup.epoch
-        );
-        let groups = [
-            ("members", &lineup.members),
-            ("joining", &lineup.joining),
-            ("leaving", &lineup.leaving),
-            ("retired", &lineup.retired),
-        ];
-        for (name, servers) in groups.into_iter().filter(|(_, servers)| !servers.is_empty()) {
-            text += &format!("{name} = {}\n", list_of(servers));
-        }
-    }
-    text
 }
 
 /// Returns `text` with these `preferred_leaders`, if it has that setting.
@@ -87,13 +55,10 @@ pub(super) fn with_preferred_leaders(
 
     let mut text = text.to_string();
     if let Some(names) = toml::from_str::<Preference>(&text)?.preferred_leaders {
-        text.replace_range(names.span(), &list_of(servers));
+        let quoted = servers.iter().map(|server| format!("\"{server}\""));
+        text.replace_range(names.span(), &format!("[{}]", joined(quoted)));
     }
     Ok(text)
-}
-
-fn list_of(servers: &BTreeSet<NodeId>) -> String {
-    format!("[{}]", joined(servers.iter().map(|server| format!("\"{server}\""))))
 }
 
 /// Returns `text` with the `[moved]` of `map`, or without one if no account has moved.

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde::Deserialize;
 use toml::Spanned;
 
-use super::config_tables::{with_preferred_leaders, with_server_tables};
+use super::config_tables::{with_preferred_leaders, without_table};
 use crate::base::config::Topology;
 use crate::base::types::{NodeId, ShardId};
 use crate::operate::addresses::PortPlan;
@@ -39,7 +39,8 @@ pub(super) fn resize(text: &str, old: &Context, topology: Topology) -> Result<St
     let mut text = with_preferred_leaders(text, &preferred)?;
     let size = toml::from_str::<ClusterSize>(&text)?.servers_per_cluster;
     text.replace_range(size.span(), &topology.servers_per_cluster.to_string());
-    Ok(with_server_tables(&text, &lines, roster.lineups()))
+    let rest = without_table(&without_table(&text, "servers"), "lineups");
+    Ok(format!("{rest}[servers]\n{}\n", lines.join("\n")))
 }
 
 /// Returns up to `size` old servers of a cluster, in their order. Preferred leaders are dropped

@@ -6,11 +6,12 @@ use std::{fs, io};
 use serde::Deserialize;
 use toml::Spanned;
 
-use super::config_tables::{with_moved, with_server_tables};
+use super::config_tables::{with_moved, with_servers, without_table};
 use super::resize::resize;
 use crate::base::config::{AccountMap, Locks, Roster, Topology};
 use crate::base::os::{durable, whole};
 use crate::client::config_file;
+use crate::net::context::Context;
 use crate::net::security::certificate::{self, AUTHORITY, CertificateSubject};
 use crate::net::security::{OPERATOR, users};
 use crate::node::event_loop::was_secured;
@@ -318,8 +319,12 @@ fn default_configuration(
     }
 
     let mut plan = PortPlan::from_base_port(BASE_PORT);
-    let lines = Vec::from_iter(roster.servers().map(|server| plan.line(server, &["127.0.0.1"; 3])));
-    Ok(with_server_tables(&text, &lines, roster.lineups()))
+    let mut context = Context { lineups: roster.lineups().clone(), ..Context::default() };
+    for server in roster.servers() {
+        context.addresses.insert(server, plan.endpoints("127.0.0.1").map_err(CommandError::failure)?);
+    }
+    let without_servers = without_table(&text, "servers") + "[servers]\n";
+    with_servers(&without_servers, &context).map_err(CommandError::failure)
 }
 
 /// Removes the certificates and keys of retired servers from `dir`.
@@ -355,6 +360,8 @@ fn copy_files(from: &Path, to: &Path) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::base::config::{Lineup, Lineups};
+    use crate::base::types::{NodeId, ShardId};
 
     #[test]
     fn only_the_id_and_the_path_of_the_certificates_change() {
@@ -369,6 +376,17 @@ mod tests {
             at("/etc/keys").rewrite(&text("'/etc/keys'", 1), 2, true),
             Ok((text("'/etc/keys'", 2), true))
         );
+    }
+
+    #[test]
+    fn a_new_configuration_lists_the_members_of_a_changed_cluster() {
+        let topology = Topology { clusters: 2, servers_per_cluster: 1, ..Topology::default() };
+        let lineup = Lineup { version: 2, epoch: 1, ..Lineup::founding([1, 3, 4].map(NodeId)) };
+        let roster = topology.roster().with_lineups(Lineups::of(ShardId(1), lineup));
+
+        let text = default_configuration(1, topology, &roster, false).expect("free ports");
+        let context = config_file::check(Path::new("cluster.toml"), &text).expect("a configuration").context;
+        assert!(context.roster().servers().eq([1, 3, 4, 2].map(NodeId)), "{text}");
     }
 
     #[test]
