@@ -52,6 +52,11 @@ fn draw_plan(rng: &mut SplitMix64) -> Plan {
     };
 
     plan.swarm.resize = pick(rng, &[10, 30, 200]);
+    // Real servers are always witnesses. Only these compare digests on demand, which an idle
+    // cluster needs to write the end of its journal (M4).
+    if has_journal {
+        plan.options.rollout = plan.options.rollout.with_witnesses();
+    }
     plan.chaos_us = plan.chaos_us.min(5_000_000);
     // A change needs all new servers at once, so faults are repaired more often.
     if !rng.one_in(4) {
