@@ -313,7 +313,10 @@ fn what_is_no_whole_copy_is_refused_by_name() {
     };
     refused(backup(&kept, &copy), &["copy: already there", "--config"]);
     refused(restore(&copy, &kept), &["bank: already there"]);
-    refused(backup(&kept.join("S1"), &dir.path().join("a")), &["D1: 1 of 3 voting servers"]);
+    refused(backup(&kept.join("S1"), &dir.path().join("a")), &["D2: 0 of 3 voting servers"]);
+    let [s1, s4, s7] = ["S1", "S4", "S7"].map(|server| text(&kept.join(server)));
+    let one_of_each = run(&["backup", &s1, &s4, &s7, "--to", &text(&dir.path().join("a"))]);
+    refused(one_of_each, &["D1: 1 of 3 voting servers"]);
     let none = restore(&kept, &dir.path().join("a")).with_code(2);
     assert!(none.err.contains("backup.json: cannot be read"), "{}", none.err);
     let twice = ["backup", &text(&kept), &text(&kept.join("S4")), "--to", &text(&dir.path().join("a"))]
