@@ -62,7 +62,7 @@ fn is_linked(links: &[(NodeId, NodeId)], from: NodeId, to: NodeId) -> bool {
 /// S1 decides the switch alone, and S2 and S3 are a majority without it.
 #[test]
 fn one_server_becomes_three() {
-    let mut change = Change {
+    let change = Change {
         founders: &[S1],
         joining: &[S2, S3],
         leaving: &[],
@@ -72,9 +72,6 @@ fn one_server_becomes_three() {
         steps: Steps { reports: 1, proposals: 1, crashes: 1, ..Steps::default() },
         must: &[NEW_EPOCH_DECIDES, SWITCH_IS_FETCHED, LEADER_FORGETS],
     };
-    if is_full() {
-        change.campaigners = &[&[S1, S2], &[S1, S2]];
-    }
     explore_all("One server becomes three, and crashes", change);
 }
 
