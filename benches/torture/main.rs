@@ -178,8 +178,8 @@ fn attack(servers: &mut Servers, seed: u64, time: Duration) -> Result<ExitCode, 
     for span in calm_changes {
         let wait = resize::longest_wait(&records, span);
         println!("the longest request during a change of servers without faults: {} ms", wait.as_millis());
-        if wait > resize::LONGEST_WAIT {
-            missed.push(format!("{:?} for a request during a change of servers", resize::LONGEST_WAIT));
+        if wait > bounds::CHANGE_WAIT {
+            missed.push(format!("{:?} for a request during a change of servers", bounds::CHANGE_WAIT));
         }
     }
     tally.print();

@@ -16,8 +16,6 @@ use crate::{RECOVERED, net};
 const C1: ShardId = ShardId(1);
 /// The servers that join during a run.
 pub const NEWCOMERS: u16 = 3;
-/// The longest that a request may wait during a change without faults.
-pub const LONGEST_WAIT: Duration = Duration::from_secs(1);
 
 /// Returns the times of the changes that met no fault, by the clock of the load.
 pub fn change(servers: &mut Servers, load: &Load, rng: &mut SplitMix64) -> Result<[Range<u64>; 2], String> {

@@ -11,7 +11,7 @@ pub(crate) fn run(args: &BenchArgs, topology: &Topology) -> String {
         Deployment::Threads => "as threads of this process".to_string(),
         Deployment::Processes if args.tls => "as processes with encrypted connections".to_string(),
         Deployment::Processes => "as processes".to_string(),
-        Deployment::Existing(config) => format!("as {} describes them", config.display()),
+        Deployment::Existing(config) => format!("as the bank of {} began", config.display()),
     };
     let path = match args.named {
         true if args.interface == Interface::Http => {

@@ -57,7 +57,10 @@ fn execute(path: &Path, request: &ClientRequest) -> Result<Exit, CommandError> {
             BegunRequest::Operation(op, generated_key_note) => (op, generated_key_note),
         },
         ClientRequest::LocalBalances(account) => {
-            return Ok(deliver(local_balances(&config, path, *account)?, Exit::Success));
+            return Ok(deliver(
+                local_balances(&configuration::load_current(path)?, path, *account)?,
+                Exit::Success,
+            ));
         }
     };
     let count = op.transfers().len();

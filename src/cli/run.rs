@@ -110,7 +110,7 @@ pub fn run(args: RunArgs) -> Result<Exit, CommandError> {
 /// Runs a prompt for servers that run elsewhere, and does not change their state on attaching or on
 /// exit.
 pub fn prompt(path: &Path) -> Result<Exit, CommandError> {
-    let config = configuration::load(path)?;
+    let config = configuration::load_current(path)?;
     let path = path.to_path_buf();
     let factory: Factory = Box::new(move || require_reachable(Processes::attach(&config.context)?, &path));
     let mut runner =

@@ -61,6 +61,19 @@ pub(crate) fn load_current(path: &Path) -> Result<ClusterConfig, CommandError> {
     Ok(config)
 }
 
+/// Fails if the running servers know of others than those in the file. Whoever starts servers needs
+/// a file that lists the right ones.
+pub(crate) fn check_servers(context: &Context, path: &Path) -> Result<(), CommandError> {
+    let mut current = context.clone();
+    poll::learn_servers(&mut current);
+    if current.addresses.keys().eq(context.addresses.keys()) {
+        return Ok(());
+    }
+    let why = "the servers have changed since this file was written; use the file of the last `bank resize` or \
+               `bank replace`, or repeat that command with this one";
+    Err(CommandError::usage(why).about(path.display()))
+}
+
 /// Returns the advice for a user whose bank does not answer at all.
 pub(crate) fn advise_start(context: &Context, config: &Path) -> String {
     let shown =

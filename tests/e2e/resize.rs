@@ -92,6 +92,14 @@ fn deposit(client: &Bank, key: &str) {
     eventually("a deposit", || client.execute(Request::deposit(key, &alice(), Amount(5))).ok());
 }
 
+/// Types `commands` at the prompt, and returns what it prints.
+fn prompt(bank: &Changing, config: &str, commands: &str) -> String {
+    let input = fs::File::open(put(bank.0.dir.path(), "typed", commands)).expect("a file");
+    let said = bank_command(&["client", config]).stdin(input).output().expect("it runs");
+    assert!(said.status.success(), "{said:?}");
+    String::from_utf8(said.stdout).expect("text")
+}
+
 /// Connects with a copy of the present configuration, which no command updates.
 fn connect_with_copy(bank: &Changing) -> (Bank, String) {
     let copy = put(bank.0.dir.path(), "old.toml", &bank.text());
@@ -151,9 +159,16 @@ fn a_program_with_an_old_file_follows_a_cluster_whose_servers_are_all_replaced()
     assert!(run(&["status", &old]).with_code(0).out.contains("S3"));
     assert!(bank.0.page(1, "/metrics").contains("cluster_members{server=\"S1\",shard=\"D1\"} 3"));
 
+    let grown = put(bank.0.dir.path(), "grown.toml", &bank.text());
     bank.says("replace S1", 0, "C1 has 3 servers: S2, S3 and S4.\nS1 is retired and stopped.");
     assert!(has_ended(process) && !bank.text().contains("\nS1 ="));
     deposit(&client, "second");
+    for command in ["up", "restart"] {
+        let refusal = run(&[command, &grown, "--data-dir", &bank.0.place]).with_code(2).err;
+        assert!(refusal.contains("the servers have changed"), "{refusal}");
+    }
+    assert!(prompt(&bank, &grown, "balance 1\n").contains("S4"));
+    bank.says("replace S1 --cancel", 1, "nothing was cancelled: C1 consists of S2, S3 and S4");
     bank.says("replace s1", 0, "C1 has 3 servers: S2, S3 and S4.");
 
     let before = bank.text();
@@ -168,12 +183,7 @@ fn a_program_with_an_old_file_follows_a_cluster_whose_servers_are_all_replaced()
     bank.says("up", 0, "1 server runs");
     deposit(&client, "first");
     assert_eq!(bank.0.client(&["balance", "alice/EUR"]).with_code(0).out.trim(), "15");
-    let mut prompt = bank_command(&["client", &bank.0.place]);
-    prompt.stdin(
-        fs::File::open(put(bank.0.dir.path(), "typed", "fail C1\nrecover all\nbalance 1\n")).expect("a file"),
-    );
-    let said = prompt.output().expect("it runs");
-    assert!(said.status.success() && String::from_utf8_lossy(&said.stdout).contains("S2"), "{said:?}");
+    assert!(prompt(&bank, &bank.0.config, "fail C1\nrecover all\nbalance 1\n").contains("S2"));
     run(&["run", "--config", &bank.0.config]).with_code(2);
 }
 
@@ -271,12 +281,13 @@ fn the_certificate_of_a_retired_server_stops_working() {
     };
     bank.says("resize C1 --servers 3", 0, "C1 has 3 servers");
     assert_eq!(as_first(2), Ok(()));
+    let old = put(bank.0.place.as_ref(), "old.toml", &bank.text());
 
     bank.says("replace S1", 0, "S1 is retired");
     for server in [2, 3, 4] {
         assert!(as_first(server).is_err_and(|why| why.contains("has left the bank")), "S{server}");
     }
-    run(&["user", "add", "shop", "--role", "transfer", "--config", &bank.0.config]).with_code(0);
+    run(&["user", "add", "shop", "--role", "transfer", "--config", &old]).with_code(0);
 }
 
 #[test]

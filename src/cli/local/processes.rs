@@ -175,6 +175,7 @@ pub fn up(path: &Path, data: Option<PathBuf>, hold_level: Option<u32>) -> Result
         levels::check_hold(&server_dir(&data, server), hold_level).map_err(|e| e.about(server))?;
     }
     if !already_running.is_empty() {
+        configuration::check_servers(&config.context, path)?;
         levels::check_running(&config.context, path)?;
     }
 

@@ -69,6 +69,7 @@ pub fn restart(
             "no server of `bank up` runs in {shown}; start them with `bank up {bank}`"
         )));
     }
+    configuration::check_servers(&config.context, path)?;
     let mut all = Restart {
         launcher: Launcher::new(path, &config.context, &data, hold_level)?,
         waiter: Waiter(signals::interrupt()?),

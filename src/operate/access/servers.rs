@@ -3,10 +3,12 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
+use crate::base::config::Lineups;
 use crate::base::types::NodeId;
 use crate::base::types::records::Records;
 use crate::base::vec_map::VecMap;
 use crate::net::security::users::FILE;
+use crate::node::health::poll::learn_servers;
 use crate::node::health::{list, servers_are};
 use crate::transport::admin::connection::AskError;
 use crate::transport::admin::users::{UsersAnswer, UsersConnection, UsersRequest};
@@ -44,6 +46,8 @@ impl From<AskError> for DeliveryFailure {
 /// The result of querying every server of a bank for its users.
 #[derive(Default)]
 pub(super) struct QueriedServers {
+    /// The changes of servers, including those that the configuration lacks.
+    lineups: Lineups,
     /// The connections to the servers that can store users.
     connections: VecMap<NodeId, UsersConnection>,
     /// The remaining servers, each with the reason why it cannot take a change.
@@ -68,11 +72,24 @@ fn concurrently<I: Send, T: Send>(
 
 impl QueriedServers {
     pub(super) fn query(context: &Context) -> QueriedServers {
+        let listed = QueriedServers::query_listed(context);
+        if !listed.any_answered() || !listed.others.values().any(|failure| *failure == DeliveryFailure::Down)
+        {
+            return listed;
+        }
+
+        // A server that seems to be down may have retired.
+        let mut current = context.clone();
+        learn_servers(&mut current);
+        if current.lineups == context.lineups { listed } else { QueriedServers::query_listed(&current) }
+    }
+
+    fn query_listed(context: &Context) -> QueriedServers {
         let read = |server| -> Result<_, AskError> {
             let mut connection = UsersConnection::open(context, server, ANSWER_TIMEOUT)?;
             Ok((connection.ask(&UsersRequest::Read)?, connection))
         };
-        let mut servers = QueriedServers::default();
+        let mut servers = QueriedServers { lineups: context.lineups.clone(), ..QueriedServers::default() };
         for (server, answer) in concurrently(context.roster().servers(), |server| (server, read(server))) {
             match answer {
                 Ok((UsersAnswer::Known { records, serial }, connection)) => {
@@ -114,12 +131,15 @@ impl QueriedServers {
     /// Some servers have not stored the records durably. The text names these servers, each with
     /// the cause.
     pub(super) fn send_records(self, context: &Context, records: &Records) -> Result<(), String> {
+        let mut context = context.clone();
+        context.learn(&self.lineups);
+
         let send = |(server, connection)| {
             // A server closes the connection of an operator whose own rights change, so reconnect
             // once.
             let stored = store(connection, records).or_else(|failure| match failure {
                 DeliveryFailure::Down => {
-                    store(UsersConnection::open(context, server, ANSWER_TIMEOUT)?, records)
+                    store(UsersConnection::open(&context, server, ANSWER_TIMEOUT)?, records)
                 }
                 failure => Err(failure),
             });

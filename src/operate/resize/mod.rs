@@ -9,6 +9,7 @@ mod plan;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::path::{Path, PathBuf};
+use std::thread;
 use std::time::{Duration, Instant};
 
 use crossbeam::channel::Receiver;
@@ -41,6 +42,10 @@ use crate::wal::{FileDisk, is_formatted};
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The time that servers may take to elect a leader, to decide a step, or to hear of one.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The time for which Ctrl-C waits for a step that has been sent, so that the file gets its result
+/// and the new servers start.
+const INTERRUPT_DELAY: Duration = Duration::from_secs(2);
 
 /// The cluster and the change that a user has named.
 pub enum Target {
@@ -122,7 +127,7 @@ impl<'a> Change<'a> {
         EditedFile::new(path, &change.context)?.write(path)?;
 
         match goal {
-            None => change.cancel()?,
+            None => change.cancel(&listed.roster().lineup(shard))?,
             Some(goal) if goal.is_served_by(&change.lineup()) => change.announce_addresses()?,
             Some(goal) => change.announce(goal)?,
         }
@@ -315,8 +320,19 @@ impl<'a> Change<'a> {
         Ok(())
     }
 
-    fn cancel(&mut self) -> Result<(), CommandError> {
+    /// Cancels the announced change. `written` is the lineup in the file.
+    fn cancel(&mut self, written: &Lineup) -> Result<(), CommandError> {
         let before = self.lineup();
+        let is_cancelled = written.joining.first().is_some_and(|server| before.retired.contains(server));
+        if before.stage() == Stage::Settled && !is_cancelled {
+            self.write_file()?;
+            let members = list(&Vec::from_iter(before.members));
+            let why = format!(
+                "nothing was cancelled: {} consists of {members}, and is not changing",
+                cluster(self.shard)
+            );
+            return Err(CommandError::failure(why));
+        }
         if before.stage() == Stage::Announced {
             self.amend(&Amendment::Cancel)?;
         }
@@ -334,20 +350,25 @@ impl<'a> Change<'a> {
     fn amend(&mut self, amendment: &Amendment) -> Result<(), CommandError> {
         let version = self.lineup().version;
         let command = AdminCommand::Amend { version, amendment: amendment.clone() };
+        let name = cluster(self.shard);
+        let undecided = format!(
+            "{name} has not decided the step, but may still do so; see `bank status`, and repeat the command"
+        );
         let begun = Instant::now();
 
         while self.lineup().version == version {
             if begun.elapsed() > SETTLE_TIMEOUT.max(self.args.timeout.min(6 * SETTLE_TIMEOUT)) {
-                let name = cluster(self.shard);
-                return Err(CommandError::failure(format!(
-                    "{name} has not decided the step, but may still do so; see `bank status`, and repeat the command"
-                )));
+                return Err(CommandError::failure(undecided));
             }
             match self.leader().map(|leader| connection::ask(&self.context, leader, &command)) {
                 Some(Ok(AdminReport::Failed(why)) | Err(AskError::Refused(why))) => {
                     return Err(CommandError::usage(why));
                 }
-                _ => self.poll()?,
+                _ if begun.elapsed() < INTERRUPT_DELAY => {
+                    thread::sleep(POLL_INTERVAL);
+                    self.look()?;
+                }
+                _ => self.poll().map_err(|e| CommandError::new(e.exit, format!("{e}; {undecided}")))?,
             }
         }
         Ok(())
@@ -357,7 +378,7 @@ impl<'a> Change<'a> {
     /// before the file lists them, so that `bank up` can start whatever it lists.
     fn format_new_servers(&self) -> Result<(), CommandError> {
         let needs_directory = |server: &NodeId| {
-            let disk = FileDisk::open_read_only(&server_dir(self.data_dir(), *server));
+            let disk = FileDisk::open_read_only(server_dir(self.data_dir(), *server));
             !is_formatted(&disk).unwrap_or(false)
         };
         let new =
