@@ -125,7 +125,7 @@ pub const LIVELOCK_EVENTS_PER_SERVER: u64 = 200_000;
 pub const MEDIAN_FAILOVER: Duration = Duration::from_millis(500);
 /// Real servers: the 99th percentile of that time.
 pub const P99_FAILOVER: Duration = Duration::from_millis(1500);
-/// The longest that a request may wait while a cluster changes its servers without faults.
+/// Real servers: the longest wait of a request while a cluster changes without faults.
 pub const CHANGE_WAIT: Duration = Duration::from_millis(1000);
 /// Real servers: the share of the throughput that remains while one server is throttled.
 pub const THROTTLED_PERCENT: u32 = 80;
