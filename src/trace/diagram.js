@@ -518,8 +518,10 @@ function draw(tx, item, gap) {
     }
     y += LABEL + (Math.max(...tier.map(({ tracks }) => tracks.length)) - 1) * TRACK + PAD;
   }
-  const marks = [...new Map(item.members.filter((part) => !isMessage(part)).map((part) => [part.from, part])).values()];
-  const notes = marks.map((part) => notesOf(tx, item, part));
+  // One mark stands for all steps of its server, such as a commit and its repetition, so it has the notes of all.
+  const steps = [...Map.groupBy(item.members.filter((part) => !isMessage(part)), (part) => part.from).values()];
+  const marks = steps.map((parts) => parts.at(-1));
+  const notes = steps.map((parts) => [...new Set(parts.flatMap((part) => notesOf(tx, item, part)))]);
   if (marks.length) y += NOTE * Math.max(1, ...notes.map((lines) => lines.length));
   marks.forEach((part, i) => {
     const column = columnOf(tx, part.from);

@@ -292,8 +292,9 @@ fn interop_numbers_above_two_to_the_53_keep_their_digits() {
     assert_eq!(viewer.value("texts('.row .what')[1]"), "1 → 401: 9007199254740993 units");
 }
 
-/// If both shards recover at once, one's query and the other's commit can share a slot. Only the
-/// timing decides that, so the script adds such a query to every step of each commit.
+/// If both shards recover at once, one's query and the other's commit can share a slot, and a
+/// shard can log the commit twice. Only the timing decides that, so the script adds such a query
+/// and such a repetition to every step of each commit.
 #[cfg_attr(feature = "full", test)]
 fn interop_a_commit_is_shown_although_a_query_shares_its_slot() {
     const ADD_QUERIES: &str = "(() => {
@@ -305,6 +306,7 @@ fn interop_a_commit_is_shown_although_a_query_shares_its_slot() {
         const [shard, slot, purpose, id] = acts[act] ?? [];
         if (purpose === 'commit') flat.push(step, role, acts.push([shard, slot, 'fence', id, 'yes']) - 1);
         flat.push(step, role, act);
+        if (purpose === 'commit') flat.push(step, role, acts.push(acts[act].slice(0, 5)) - 1);
       }
       period.paths[path] = flat;
       return row(key);
