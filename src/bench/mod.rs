@@ -347,7 +347,7 @@ fn measure(args: &BenchArgs, mut bank: BankUnderTest, stop: &AtomicBool) -> Resu
 /// have stopped.
 fn pattern(args: &BenchArgs, topology: &Topology) -> floor::Pattern {
     floor::Pattern {
-        followers: topology.roster().founding_size() - 1,
+        followers: topology.roster().cluster_size() - 1,
         accounts: topology.accounts,
         connections: args.load.clients,
         batch: args.load.batch,

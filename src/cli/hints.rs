@@ -165,7 +165,7 @@ fn failure_hint(runner: &mut Runner) -> Option<Hint> {
     let is_all_live =
         |shard: &ShardId| roster.servers_of(*shard).all(|server| servers.state(server) == ServerState::Live);
     let shard = roster.shards().find(is_all_live)?;
-    if roster.founding_size() <= 1 {
+    if roster.cluster_size() <= 1 {
         return None;
     }
     let leader = servers.leader(shard).ok()??.server;

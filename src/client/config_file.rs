@@ -320,7 +320,7 @@ fn addresses(
         Some(missing) if !topology.roster().has_server(missing) && lineups.shard_of(missing).is_none() => {
             Err(Fault::new(format!(
                 "has no address for {missing}; an added cluster has {} servers, like the others",
-                roster.founding_size()
+                roster.cluster_size()
             )))
         }
         Some(missing) => Err(Fault::new(format!("has no address for {missing}"))),

@@ -50,7 +50,7 @@ pub fn add(args: &AddArgs) -> Result<String, CommandError> {
     let path = &args.config;
     let context = configuration::load_current(path)?.context;
     check_cluster_number(args, &context)?;
-    let new = new_servers(&context, context.roster().founding_size(), &args.hosts, args.base_port)?;
+    let new = new_servers(&context, context.roster().cluster_size(), &args.hosts, args.base_port)?;
     let servers = Vec::from_iter(new.keys().copied());
     let mut grown = context.clone();
     grown.addresses.extend(new);

@@ -59,10 +59,7 @@ fn expected_leader(set: &Set, cluster: ShardId, up: &BTreeSet<NodeId>, topology:
     let (live, down): (Vec<NodeId>, Vec<NodeId>) =
         topology.roster().servers_of(cluster).partition(|server| up.contains(server));
     let contact = live.iter().find(|server| set.contacts.contains(server));
-    let leader = if live.len() < topology.roster().founding_majority() {
-        down.first()
-    } else {
-        contact.or(live.first())
-    };
+    let leader =
+        if live.len() < topology.roster().majority() { down.first() } else { contact.or(live.first()) };
     *leader.expect("a cluster has servers that are down, or a majority that is up")
 }

@@ -148,7 +148,7 @@ impl SetFileModel {
 
     pub fn has_quorum(&self, shard: ShardId) -> bool {
         let up = self.topology.roster().servers_of(shard).filter(|s| self.up.contains(s)).count();
-        up >= self.topology.roster().founding_majority()
+        up >= self.topology.roster().majority()
     }
 
     pub(super) fn run_transfers(&mut self, transfers: &[Transfer]) -> ExpectedOutcome {

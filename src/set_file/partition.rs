@@ -30,7 +30,7 @@ impl Partition {
 
     /// Whether `server` reaches no majority of its cluster, even if all servers are up.
     pub(crate) fn cuts_off(&self, server: NodeId, roster: &Roster) -> bool {
-        roster.founding_size() - self.lost_peers(server, roster).len() < roster.founding_majority()
+        roster.cluster_size() - self.lost_peers(server, roster).len() < roster.majority()
     }
 
     /// Whether `list`, which is sorted, could be one more group.

@@ -127,7 +127,7 @@ impl Simulation {
             |id: &_| self.world.servers[id].running_if_up().is_some_and(|r| r.shard.replica().is_voter());
         let voters: Vec<_> = roster.servers_of(ShardId(1)).filter(votes).collect();
         let leader = voters.iter().find(|id| self.world.servers[id].leads());
-        let Some(leader) = leader.filter(|_| voters.len() > roster.founding_majority()) else { return false };
+        let Some(leader) = leader.filter(|_| voters.len() > roster.majority()) else { return false };
         self.world.fail(*leader);
         true
     }
@@ -135,7 +135,7 @@ impl Simulation {
     fn check_slow_leader_leaves(&mut self, client: u32) {
         let roster = self.world.options.roster();
         let latest_leader = |run: &Simulation| run.highest_ballots()[0].and_then(|ballot| ballot.leader());
-        let Some(leader) = latest_leader(self).filter(|_| roster.founding_size() > 1) else { return };
+        let Some(leader) = latest_leader(self).filter(|_| roster.cluster_size() > 1) else { return };
         // Its syncs take about half an election timeout, so no follower suspects it.
         self.world.options.sync_us = (400, 500);
         self.world.slow_disk(leader, 350);

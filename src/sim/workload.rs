@@ -159,7 +159,7 @@ fn write_row(
         SetFileFormat::Header if starts_set => writeln!(text, "{set},\"{command}\",\"{list}\""),
         SetFileFormat::Header => writeln!(text, ",\"{command}\","),
         SetFileFormat::Contacts if starts_set => {
-            let per = topology.roster().founding_size();
+            let per = topology.roster().cluster_size();
             // The last live server of each cluster, which becomes the leader only if the bank
             // follows the hint.
             let contacts: Vec<u16> = (0..usize::from(topology.clusters))

@@ -314,7 +314,7 @@ pub fn as_expected(object: &Value, topology: &Topology) -> Value {
         // A killed process shows null. The remaining servers count only if they form a majority.
         let live: Vec<&Value> =
             stored.iter().filter(|(s, b)| up.contains(*s) && !b.is_null()).map(|(_, b)| b).collect();
-        if live.len() < topology.roster().founding_majority() {
+        if live.len() < topology.roster().majority() {
             continue;
         }
         assert!(live.iter().all(|b| *b == live[0]), "live servers differ on account {account}: {object}");

@@ -146,7 +146,7 @@ impl Roster {
 
     /// Returns the first members of a cluster. All later servers have higher numbers.
     pub fn founders_of(&self, shard: ShardId) -> impl Iterator<Item = NodeId> + use<> {
-        self.lineup(shard).all_time().into_iter().take(self.founding_size())
+        self.lineup(shard).all_time().into_iter().take(self.cluster_size())
     }
 
     fn numbered_for(&self, shard: ShardId) -> Servers {
@@ -175,7 +175,7 @@ impl Roster {
 
     /// Returns the number of a cluster's members.
     pub fn size_of(&self, shard: ShardId) -> usize {
-        self.lineups.get(shard).map_or(self.founding_size(), |lineup| lineup.members.len())
+        self.lineups.get(shard).map_or(self.cluster_size(), |lineup| lineup.members.len())
     }
 
     /// Returns the number of members that must agree: more than half of them.
@@ -190,16 +190,16 @@ impl Roster {
 
     /// The number of servers with which every cluster begins. This and the next two methods are for
     /// banks whose servers never change, such as those of set files.
-    pub fn founding_size(&self) -> usize {
+    pub fn cluster_size(&self) -> usize {
         usize::from(self.founding_size)
     }
 
-    pub fn founding_majority(&self) -> usize {
-        self.founding_size() / 2 + 1
+    pub fn majority(&self) -> usize {
+        self.cluster_size() / 2 + 1
     }
 
-    pub fn founding_spare(&self) -> usize {
-        self.founding_size() - self.founding_majority()
+    pub fn spare(&self) -> usize {
+        self.cluster_size() - self.majority()
     }
 }
 
@@ -212,7 +212,7 @@ mod tests {
     fn servers_are_numbered_cluster_by_cluster() {
         let roster = Roster::new(2, 5);
         let peers: Vec<u16> = roster.peers_of(NodeId(7)).map(|peer| peer.0).collect();
-        assert_eq!((peers, roster.founding_majority(), roster.founding_spare()), (vec![6, 8, 9, 10], 3, 2));
+        assert_eq!((peers, roster.majority(), roster.spare()), (vec![6, 8, 9, 10], 3, 2));
         assert!(roster.same_cluster(NodeId(1), NodeId(5)) && !roster.same_cluster(NodeId(5), NodeId(6)));
         assert_eq!([0, 1, 10, 11].map(|n| roster.has_server(NodeId(n))), [false, true, true, false]);
         assert_eq!([0, 1, 2, 3].map(|n| roster.has_shard(ShardId(n))), [false, true, true, false]);

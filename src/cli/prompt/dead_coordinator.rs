@@ -51,7 +51,7 @@ pub(super) fn announce(runner: &mut Runner) -> Result<String, CommandError> {
         offered.push(Hint::new(format!("wal {}", leader.server), "see the prepare in a write-ahead log"));
         let mut servers = runner.servers.roster().servers_of(holder);
         let is_whole = servers.all(|server| runner.servers.state(server) == ServerState::Live);
-        if is_whole && runner.servers.roster().founding_size() > 1 {
+        if is_whole && runner.servers.roster().cluster_size() > 1 {
             let effect = format!("kill the leader of {}, whose successor has the same lock", cluster(holder));
             offered.push(Hint::new(format!("crash {}", leader.server), effect));
         }

@@ -59,7 +59,7 @@ impl Memories {
     ) {
         let is_member = |log: &DirectoryLog| lineup.is_none_or(|lineup| lineup.members.contains(&log.server));
         let logs = Vec::from_iter(self.logs.iter().filter(|log| log.shard == shard && is_member(log)));
-        let majority = lineup.map_or(topology.roster().founding_majority(), Lineup::majority);
+        let majority = lineup.map_or(topology.roster().majority(), Lineup::majority);
 
         // M5: these directories may look like a majority, and have been one.
         if let Some(lineup) = lineup.filter(|lineup| lineup.epoch > 0)

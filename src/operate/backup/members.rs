@@ -149,7 +149,7 @@ fn with_founders(topology: Topology, clusters: usize, changed: &Lineups) -> Rost
 
     let mut lineups = Vec::new();
     for shard in numbered.shards() {
-        let founders = || Lineup::founding(free.by_ref().take(numbered.founding_size()));
+        let founders = || Lineup::founding(free.by_ref().take(numbered.cluster_size()));
         let lineup = changed.get(shard).cloned().unwrap_or_else(founders);
         if lineup != numbered.lineup(shard) {
             lineups.push((shard, lineup));

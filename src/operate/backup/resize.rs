@@ -25,7 +25,7 @@ pub(super) fn resize(text: &str, old: &Context, topology: Topology) -> Result<St
     let mut lines = Vec::new();
     let mut preferred = BTreeSet::new();
     for shard in roster.shards() {
-        let kept = kept_servers(old, shard, roster.founding_size());
+        let kept = kept_servers(old, shard, roster.cluster_size());
         for (index, server) in roster.servers_of(shard).enumerate() {
             let earlier = kept[index % kept.len()];
             let hosts: Vec<&str> = old.addresses[&earlier].all().map(|address| address.host()).collect();

@@ -132,7 +132,7 @@ fn check_majorities(topology: &Topology, excluded: &VecMap<NodeId, String>) -> R
     for shard in topology.roster().shards() {
         let servers = topology.roster().servers_of(shard);
         let why: Vec<&str> = servers.filter_map(|server| Some(excluded.get(&server)?.as_str())).collect();
-        if topology.roster().founding_size() - why.len() < topology.roster().founding_majority() {
+        if topology.roster().cluster_size() - why.len() < topology.roster().majority() {
             let what = format!(
                 "{}; without that directory, {shard} has no majority; keep it for inspection",
                 why.join("; ")

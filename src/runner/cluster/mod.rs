@@ -504,7 +504,7 @@ impl ThreadFleet {
         // Usually the first server of each cluster leads. This assigns the first servers to
         // different cores.
         let topology = &self.context.topology;
-        let within = server.index() % topology.roster().founding_size();
+        let within = server.index() % topology.roster().cluster_size();
         let recorder = self.recorder.clone();
         let core_index = self.settings.pinned.then(|| topology.roster().shard_of(server).index() + within);
         let state = StateReader::new(&setup.state);

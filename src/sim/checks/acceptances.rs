@@ -133,7 +133,7 @@ impl Acceptances {
         let rejoins = command::rejoined(value).into_iter();
         let disks: Vec<_> = rejoins.map(|(server, known)| (server, known.incarnation)).collect();
         let servers: BTreeSet<NodeId> = disks.iter().map(|(server, _)| *server).collect();
-        let founds = slot == Slot(1) && servers.len() == self.roster.founding_size();
+        let founds = slot == Slot(1) && servers.len() == self.roster.cluster_size();
         if !disks.is_empty() {
             self.admitted.insert((shard, if founds { Slot::ZERO } else { slot }), disks);
         }

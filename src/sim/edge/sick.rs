@@ -190,7 +190,7 @@ impl SickBank {
     }
 
     fn has_quick_majority(&self, shard: ShardId) -> bool {
-        self.quick_servers(shard).len() >= self.run.world.options.roster().founding_majority()
+        self.quick_servers(shard).len() >= self.run.world.options.roster().majority()
     }
 
     fn leader(&self, shard: ShardId) -> NodeId {
@@ -215,7 +215,7 @@ impl SickBank {
     }
 
     fn fall_sick(&mut self) {
-        let spare = self.run.world.options.roster().founding_spare() as u64;
+        let spare = self.run.world.options.roster().spare() as u64;
         let (shard, count) = match self.case.sickness {
             Sickness::Minority | Sickness::Recovered => {
                 (self.payer, 1 + u64::from(self.run.chance(250)) % spare)

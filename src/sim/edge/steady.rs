@@ -71,7 +71,7 @@ struct LoadedBank {
 fn draw_plan(rng: &mut SplitMix64, has_regions: bool) -> Plan {
     let mut plan = Plan::with_default_settings(rng, |plan| {
         let roster = plan.options.roster();
-        roster.founding_size() == 3 && roster.clusters() == 1
+        roster.cluster_size() == 3 && roster.clusters() == 1
     });
     plan.options.weather = Weather::CALM;
     plan.options.sync_us = (50, 500);

@@ -401,7 +401,7 @@ impl World {
         let roster = self.roster();
         let is_interrupted = roster.cluster_of(id).any(|member| self.lacks_founding(member));
         let missing = roster.cluster_of(id).filter(|member| self.is_missing(*member)).count();
-        !self.is_founded(roster.shard_of(id)) || (is_interrupted && missing > roster.founding_spare())
+        !self.is_founded(roster.shard_of(id)) || (is_interrupted && missing > roster.spare())
     }
 
     /// Whether a server cannot be relied on to vote.
@@ -432,7 +432,7 @@ impl World {
         let topology = self.options.topology;
         let founders =
             topology.roster().servers_of(shard).filter(|id| !self.options.provisional.contains(id));
-        founders.count() < topology.roster().founding_majority()
+        founders.count() < topology.roster().majority()
     }
 
     /// Gives a lost server a new disk, and starts it as a learner, which does not vote until it is

@@ -253,7 +253,7 @@ impl Simulation {
             servers.into_iter().find(|id| run.world.servers[id].leads())
         };
         if new.is_empty()
-            || roster.founding_size() == 1
+            || roster.cluster_size() == 1
             || !self.run_while(Time(2_000_000), |run| leader(run).is_none())
         {
             return;
@@ -282,7 +282,7 @@ impl Simulation {
             return;
         }
         others.sort_by_key(|id| Some(*id) != leader(self));
-        let unaware = others.split_off(topology.roster().founding_majority() - 1);
+        let unaware = others.split_off(topology.roster().majority() - 1);
         self.cut_links(&unaware, &others);
         self.cut_links(&unaware, &[victim]);
         let founded = self.run_while(end, |run| !run.world.is_founded(shard));

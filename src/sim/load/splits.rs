@@ -170,7 +170,7 @@ impl Simulation {
     /// keeps the previous status.
     fn poll_status(&mut self, shard: ShardId) {
         let roster = self.world.options.roster();
-        let id = roster.servers_of(shard).nth(self.below(roster.founding_size() as u64 + 1) as usize);
+        let id = roster.servers_of(shard).nth(self.below(roster.cluster_size() as u64 + 1) as usize);
         if let Some(server) = id.map(|id| &self.world.servers[&id])
             && let Some(running) = &server.running
             && !server.misreading.is_present()

@@ -171,15 +171,15 @@ impl OldBank<'_> {
         let mut logs = Vec::new();
         for (index, server) in servers.into_iter().enumerate() {
             let voted = match index {
-                _ if index < roster.founding_spare() => values.len() as u64,
-                _ if index < roster.founding_majority() => chosen,
+                _ if index < roster.spare() => values.len() as u64,
+                _ if index < roster.majority() => chosen,
                 _ => self.rng.below(chosen + 1),
             };
             let decided = Slot(self.rng.below(voted.min(chosen) + 1));
             let votes = values[..voted as usize].to_vec();
             let reserve = self.world.options.limits.reserve_bytes;
             let free_bytes = self.world.options.has_full_logs.then_some(reserve);
-            let has_elected = index < roster.founding_majority();
+            let has_elected = index < roster.majority();
             logs.push((server, OldLog { ballot, has_elected, votes, decided, free_bytes }));
         }
         logs

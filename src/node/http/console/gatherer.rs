@@ -170,7 +170,7 @@ impl Drop for Gatherer {
 fn shown(me: NodeId, context: &Context) -> Vec<ShardId> {
     let roster = context.roster();
     let own = roster.shard_of(me);
-    let count = MAX_SERVERS / roster.founding_size();
+    let count = MAX_SERVERS / roster.cluster_size();
     let mut shown: Vec<ShardId> = roster.shards().take(count.max(1)).collect();
     if !shown.contains(&own) {
         shown.pop();

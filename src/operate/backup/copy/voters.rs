@@ -19,7 +19,7 @@ pub(super) struct Voters {
 
 impl Voters {
     pub(super) fn new(topology: Topology, lineup: Option<&Lineup>) -> Voters {
-        let founding_size = topology.roster().founding_size();
+        let founding_size = topology.roster().cluster_size();
         Voters { lineup: lineup.cloned(), founding_size, admitted: VecMap::new() }
     }
 
