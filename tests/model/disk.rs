@@ -120,7 +120,7 @@ impl ModelLog {
         ModelLog { known: slot, durable, ..ModelLog::default() }
     }
 
-    /// The same log on a disk that is none of the founders'.
+    /// The same log on a new disk, which belongs to no founder.
     pub fn on_new_disk(mut self) -> ModelLog {
         self.durable.is_replacement = true;
         self

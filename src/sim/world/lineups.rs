@@ -271,7 +271,9 @@ impl World {
     /// Sends the lineups of a server to somebody who has dialled it, if they are news there.
     fn send_lineups(&mut self, id: NodeId, to: Endpoint) {
         let from = Endpoint::Server(id);
-        let (Some(own), Some(other)) = (self.roster_of(from), self.roster_of(to)) else { return };
+        let Some(own) = self.roster_of(from) else { return };
+        let Some(other) = self.roster_of(to) else { return };
+
         if other.clone().learn(own.lineups()) {
             let packet = Packet::Lineups(own.lineups().clone());
             self.send(self.now, from, to, packet);
@@ -281,7 +283,8 @@ impl World {
     /// Lets a server answer somebody who dials it. Returns false for a server that it has never
     /// heard of. A retired one gets no news, but its old connections may still deliver.
     pub(super) fn greet(&mut self, id: NodeId, from: Endpoint) -> bool {
-        if let (Endpoint::Server(other), Some(roster)) = (from, self.roster_of(Endpoint::Server(id)))
+        if let Endpoint::Server(other) = from
+            && let Some(roster) = self.roster_of(Endpoint::Server(id))
             && !roster.has_server(other)
         {
             return roster.is_retired(other);

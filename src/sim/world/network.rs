@@ -58,7 +58,7 @@ pub enum Packet {
     Close(ClientId),
     /// The server is down, or does not know the connection.
     Reset(ClientId),
-    /// What a dialled server knows about changes of servers.
+    /// The lineups that a dialled server knows.
     Lineups(Lineups),
 }
 

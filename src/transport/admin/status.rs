@@ -116,7 +116,7 @@ pub struct Status {
     pub lineup: LineupStatus,
 }
 
-/// What a server knows of changes of servers, and how far it is with its part in one.
+/// The lineups that a server knows, and its progress in the current change.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct LineupStatus {
     /// The latest decided lineups that the server has heard of, in any cluster.

@@ -83,7 +83,7 @@ fn the_switch_waits_for_a_joining_server_that_has_lost_its_disk() {
     cluster.write();
 }
 
-/// What becomes of a leader that has died.
+/// Whether a dead leader returns, and with which disk.
 #[derive(Clone, Copy, Debug)]
 enum Fate {
     StaysDown,
