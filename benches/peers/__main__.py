@@ -23,7 +23,7 @@ import etcd
 import postgres
 import reading
 import tigerbeetle
-from common import BATCH, IN_FLIGHT, Broken, Row, Unable, output_of
+from common import BATCH, IN_FLIGHT, P99_REQUESTS, Broken, Row, Unable, output_of
 from report import Results
 
 SYSTEMS = {
@@ -64,8 +64,8 @@ def arguments() -> argparse.Namespace:
     add(
         "--transfers",
         type=positive,
-        default=1_000_000,
-        help="batched transfers in each run with (*) (default: 1000000)",
+        default=P99_REQUESTS * BATCH,
+        help="batched transfers in each run with (*) (default: %(default)s, which is enough for a p99)",
     )
     add(
         "--users",
@@ -77,11 +77,11 @@ def arguments() -> argparse.Namespace:
     add(
         "--tigerbeetle-clients",
         type=numbers,
-        default=[1, IN_FLIGHT],
+        default=[1],
         metavar="CLIENTS",
-        help=f"numbers of TigerBeetle's clients; ratios are against the fastest (default: 1,{IN_FLIGHT})",
+        help="numbers of TigerBeetle's clients; ratios are against the fastest (default: 1)",
     )
-    add("--in-flight", type=positive, default=IN_FLIGHT, help="the bank's batches under way with (*) (default: 4)")
+    add("--in-flight", type=positive, default=1, help="the bank's batches under way with (*) (default: 1)")
     add("--dir", default=f"{bank.ROOT}/target/peers", help="directory for temporary logs and data")
     add("--json", metavar="FILE", help="also write the results to this file")
     return parser.parse_args()

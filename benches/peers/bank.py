@@ -5,7 +5,7 @@ import os
 import shutil
 import subprocess
 
-from common import ACCOUNTS, BALANCE, BATCH, IN_FLIGHT, Child, Row, Unable, output_of, settle
+from common import ACCOUNTS, BALANCE, BATCH, IN_FLIGHT, Child, Row, Unable, if_reliable, output_of, settle
 
 ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 
@@ -60,12 +60,12 @@ class Bank:
         processor = {name: ns / 1000 for name, ns in figures["cpu_ns_per_transfer_by"].items()}
         client_us = processor.pop("clients")
         rate, latency = figures["throughput_tps"], figures["latency_us"]["batch"]
-        p50, p99 = latency["p50"], latency["p99"]
+        p50, p99 = latency["p50"], if_reliable(latency["p99"], figures["committed"] / batch)
         return Row(system, clients, rate, p50, p99, sum(processor.values()), client_us, batch, "--named" in flags)
 
     def run(self, flags: list[str]) -> str:
         """Runs `bank bench`, and returns its JSON."""
-        settle()
+        settle(self.place)
         command = [self.executable, "bench", "--processes", "--json", "--data-dir", self.place, *flags]
         bench = Child("bank bench", command, f"{self.place}/bank.log")
         try:

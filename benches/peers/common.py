@@ -7,9 +7,12 @@ import resource
 import signal
 import socket
 import subprocess
+import sys
+import tempfile
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
+from statistics import median
 from typing import Any
 
 ACCOUNTS = 10_000
@@ -19,6 +22,15 @@ BATCH = 8190
 IN_FLIGHT = 4
 HOST = "127.0.0.1"
 PATIENCE = 60.0
+# A p99 is reported only from this many requests, so that at least five are slower.
+P99_REQUESTS = 500
+# A sync of the probe has stalled if it takes both this long, and this many times the median.
+STALL_SECONDS = 0.02
+STALL_FACTOR = 5
+PROBE = os.urandom(256 * 1024)
+PROBE_INTERVAL = 0.01
+QUIET_SECONDS = 5.0
+QUIET_PATIENCE = 120.0
 TICKS = os.sysconf("SC_CLK_TCK")
 
 
@@ -38,7 +50,8 @@ class Row:
     clients: int
     transfers_per_second: float
     p50_us: float
-    p99_us: float
+    # None if the run had too few requests.
+    p99_us: float | None
     # Processor time per transfer: of all servers together, and of all clients.
     servers_us: float
     client_us: float
@@ -46,6 +59,10 @@ class Row:
     batch: int = 1
     # Whether transfers have unique keys, and stay in a history with an index by account.
     history: bool = False
+
+
+def if_reliable(p99_us: float, requests: float) -> float | None:
+    return p99_us if requests >= P99_REQUESTS else None
 
 
 def quantile(ordered: list[float], share: float) -> float:
@@ -67,15 +84,31 @@ def row(
         raise Broken(f"{system}: no transfer was committed by {clients} clients in {seconds:.1f} s")
     latencies_us.sort()
     count = len(latencies_us) * batch
-    p50, p99 = quantile(latencies_us, 0.5), quantile(latencies_us, 0.99)
+    p50, p99 = quantile(latencies_us, 0.5), if_reliable(quantile(latencies_us, 0.99), len(latencies_us))
     return Row(system, clients, count / seconds, p50, p99, servers_us / count, client_us / count, batch, history)
 
 
-def settle() -> None:
-    """Finishes earlier writes and deletions, so that they do not slow down the next measurement."""
+def settle(place: str) -> None:
+    """Waits until the disk of `place` is quiet, so that no measurement pays for the one before.
+
+    A disk, or the host of a virtual machine, may go on releasing blocks and memory for a long time. That stalls syncs
+    in bursts, so the disk counts as quiet once none has stalled for a while.
+    """
     os.sync()
-    # A disk may still be releasing blocks, and offers nothing to wait for but time.
-    time.sleep(3)
+    began = last_stall = time.monotonic()
+    syncs: list[float] = []
+    with tempfile.TemporaryFile(dir=place, buffering=0) as probe:
+        while time.monotonic() - last_stall < QUIET_SECONDS:
+            if time.monotonic() - began > QUIET_PATIENCE:
+                print(f"warning: syncs still stall after {QUIET_PATIENCE:.0f} s; expect high p99s", file=sys.stderr)
+                return
+            before = time.monotonic()
+            os.pwrite(probe.fileno(), PROBE, 0)
+            os.fdatasync(probe.fileno())
+            syncs.append(time.monotonic() - before)
+            if syncs[-1] > max(STALL_SECONDS, STALL_FACTOR * median(syncs)):
+                last_stall = time.monotonic()
+            time.sleep(PROBE_INTERVAL)
 
 
 def free_ports(count: int) -> list[int]:

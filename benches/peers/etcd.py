@@ -48,6 +48,7 @@ class Etcd:
     """Three members with a bank: one key for each account."""
 
     def __init__(self, place: str, stack: ExitStack) -> None:
+        self.place = place
         self.version = output_of(["etcd", "--version"]).split()[2]
         ports = free_ports(6)
         urls = [(f"http://{HOST}:{ports[n]}", f"http://{HOST}:{ports[n + 3]}") for n in range(3)]
@@ -75,7 +76,7 @@ class Etcd:
             self.seen += [(BALANCE, reply["header"]["revision"])] * len(keys)
 
     def measure(self, clients: int, seconds: int, warm_up: int, blind: bool = False) -> Row:
-        settle()
+        settle(self.place)
         transfers = BlindWrites(self) if blind else Transfers(self)
         loop = Loop(self.leader, clients, transfers)
         loop.run(warm_up)

@@ -123,7 +123,7 @@ class Postgres:
     def measure(self, clients: int, seconds: int, warm_up: int, batch: int = 1) -> Row:
         self.bench(clients, warm_up, batch, "warm-up")
         self.ask("CHECKPOINT")
-        settle()
+        settle(self.place)
         client_before, servers_before = own_children_us(), self.processor_us()
         latencies, span = self.bench(clients, seconds, batch, "measured")
         client, servers = own_children_us() - client_before, self.processor_us() - servers_before

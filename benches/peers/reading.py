@@ -45,7 +45,7 @@ def of_postgres(servers: Postgres, users: int, clients: int, seconds: int, warm_
     servers.ask("ALTER DATABASE postgres SET plan_cache_mode = force_generic_plan")
     servers.ask("ALTER DATABASE postgres SET max_parallel_workers_per_gather = 0")
     servers.ask("CHECKPOINT")
-    settle()
+    settle(servers.place)
     rates = {}
     with ExitStack() as stack:
         program, *flags = pgbench(1, 86_400, {"pay": 1})

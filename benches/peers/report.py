@@ -9,12 +9,13 @@ from dataclasses import dataclass, field
 from statistics import median
 from typing import Any
 
-from common import ACCOUNTS, BATCH, IN_FLIGHT, Row
+from common import ACCOUNTS, BATCH, IN_FLIGHT, P99_REQUESTS, Row
 
 COMMON = f"""All systems: three servers on this machine's loopback and one disk, with fsync. Every transfer is on the
 disks of two of the three before its client is told. It moves money between two of {ACCOUNTS:,} accounts, drawn
-uniformly. Each client has one request under way, except that the bank's client of batches has {IN_FLIGHT} by default.
-Latencies are those of a request. At the end, the balances add up."""
+uniformly. Each client has one request under way, except that the bank's client of numbered batches has {IN_FLIGHT}.
+Latencies are those of a request, and a p99 needs {P99_REQUESTS} of them in each run. Each run begins on a quiet
+disk, and at its end the balances add up."""
 
 READS = """Reads: each user has two accounts, a reservation and twenty lines, which were just written. {clients} clients
 read beside 100 payments a second, and in the mix every tenth request is a payment too. PostgreSQL answers prepared
@@ -70,7 +71,7 @@ class Results:
         """The median of each figure."""
         figures = ["transfers_per_second", "p50_us", "p99_us", "servers_us", "client_us"]
         return [
-            dataclasses.replace(runs[0], **{name: median(getattr(run, name) for run in runs) for name in figures})
+            dataclasses.replace(runs[0], **{name: median_of(runs, name) for name in figures})
             for runs in self.runs.values()
         ]
 
@@ -152,7 +153,7 @@ class Results:
             [
                 row.system,
                 *(f"{n:,.0f}" for n in (row.clients, row.batch, len(self.rates(row)))),
-                *(f"{n:,.0f}" for n in (row.transfers_per_second, row.p50_us, row.p99_us)),
+                *("" if n is None else f"{n:,.0f}" for n in (row.transfers_per_second, row.p50_us, row.p99_us)),
                 *(f"{n:,.2f}" for n in (row.servers_us, row.client_us)),
             ]
             for row in self.rows()
@@ -166,6 +167,12 @@ class Results:
         ]
         tables = [([*header, "clients"], cells), (["rate, in times that of", "clients", *peers], times)]
         return [table(head, lines) for head, lines in tables if lines]
+
+
+def median_of(runs: list[Row], figure: str) -> Any:
+    """None if one of the runs lacks the figure."""
+    values = [getattr(run, figure) for run in runs]
+    return None if None in values else median(values)
 
 
 def counterparts(ours: Row, peers: list[Row]) -> list[Row]:

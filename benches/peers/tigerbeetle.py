@@ -8,7 +8,19 @@ import tempfile
 from contextlib import ExitStack
 from functools import partial
 
-from common import ACCOUNTS, HOST, Broken, Child, Row, Unable, free_ports, output_of, own_children_us, settle
+from common import (
+    ACCOUNTS,
+    HOST,
+    Broken,
+    Child,
+    Row,
+    Unable,
+    free_ports,
+    if_reliable,
+    output_of,
+    own_children_us,
+    settle,
+)
 
 REPLICAS = 3
 # The benchmark knows no other cluster.
@@ -60,7 +72,7 @@ class Cluster:
             server.wait_until("its listening", partial(listens, server))
 
     def measure(self, clients: int, transfers: int, random_ids: bool) -> Row:
-        settle()
+        settle(self.place)
         flags = [f"--clients={clients}", f"--transfer-count={transfers}", f"--account-count={ACCOUNTS}"]
         flags += ["--account-distribution=uniform", f"--id-order={'random' if random_ids else 'tbid'}"]
         client_before, servers_before = own_children_us(), self.processor_us()
@@ -68,12 +80,14 @@ class Cluster:
         output = self.run("benchmark", [*flags, "--query-count=0"])
         client, servers = own_children_us() - client_before, self.processor_us() - servers_before
         rate, batch = figure(output, "load accepted"), figure(output, "transfer batch size")
-        p50, p99 = (figure(output, f"batch latency {share}") * 1000 for share in ("p50", "p99"))
+        p50 = figure(output, "batch latency p50") * 1000
+        p99 = if_reliable(figure(output, "batch latency p99") * 1000, transfers / batch)
         system = "TigerBeetle, random ids" if random_ids else "TigerBeetle"
         return Row(system, clients, rate, p50, p99, servers / transfers, client / transfers, batch, history=True)
 
     def measure_queries(self, accounts: int, transfers: int, clients: int) -> float:
         """Makes the transfers, and returns the rate at which the transfers of random accounts are then read."""
+        settle(self.place)
         flags = [f"--clients={clients}", f"--transfer-count={transfers}", f"--account-count={accounts}"]
         output = self.run("benchmark", [*flags, "--account-distribution=uniform", f"--query-count={QUERIES}"])
         found = re.search(r"^(\d+) queries in ([\d.]+) s", output, re.MULTILINE)
