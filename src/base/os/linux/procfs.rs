@@ -36,12 +36,35 @@ pub(crate) fn cpu_model() -> Option<String> {
     field(&read("cpuinfo"), "model name").map(String::from)
 }
 
+/// The memory of the machine, or the limit of this process's container if that is lower.
 pub(crate) fn total_memory() -> Option<u64> {
-    bytes(&read("meminfo"), "MemTotal")
+    within_container("MemTotal")
 }
 
 pub(crate) fn available_memory() -> Option<u64> {
-    bytes(&read("meminfo"), "MemAvailable")
+    within_container("MemAvailable")
+}
+
+fn within_container(name: &str) -> Option<u64> {
+    let limit = cgroup_limit(&read("self/cgroup"), Path::new("/sys/fs/cgroup"));
+    bytes(&read("meminfo"), name).into_iter().chain(limit).min()
+}
+
+/// Returns the lowest limit on the memory of the control groups that `groups` lists, and of their
+/// ancestors. The groups are mounted at `root`, and a container may see only its own there.
+fn cgroup_limit(groups: &str, root: &Path) -> Option<u64> {
+    let mut files = Vec::new();
+    for line in groups.lines() {
+        let (mount, path, names): (_, _, &[&str]) = match line.splitn(3, ':').collect::<Vec<_>>()[..] {
+            [_, "", path] => ("", path, &["memory.max", "memory.high"]),
+            [_, "memory", path] => ("memory", path, &["memory.limit_in_bytes"]),
+            _ => continue,
+        };
+        for group in Path::new(path).trim_prefix("/").ancestors() {
+            files.extend(names.iter().map(|name| root.join(mount).join(group).join(name)));
+        }
+    }
+    files.iter().filter_map(|file| fs::read_to_string(file).ok()?.trim().parse().ok()).min()
 }
 
 // ---- processes ----
@@ -96,6 +119,32 @@ mod tests {
     use std::hint::black_box;
 
     use super::*;
+
+    #[test]
+    fn the_lowest_limit_of_a_group_and_its_ancestors_applies() {
+        let root = tempfile::tempdir().expect("a directory");
+        for (file, limit) in [
+            ("pods/memory.max", "4096\n"),
+            ("pods/bank/memory.max", "max\n"),
+            ("pods/small/memory.max", "2048\n"),
+            ("pods/throttled/memory.high", "1024\n"),
+            ("memory/memory.limit_in_bytes", "512\n"),
+        ] {
+            let path = root.path().join(file);
+            fs::create_dir_all(path.parent().expect("it has one")).expect("space");
+            fs::write(path, limit).expect("space");
+        }
+
+        for (groups, limit) in [
+            ("0::/pods/bank\n", Some(4096)),
+            ("0::/pods/small\n", Some(2048)),
+            ("0::/pods/throttled\n", Some(1024)),
+            ("0::/\n", None),
+            ("5:cpu,cpuacct:/pods/small\n4:memory:/docker/not-mounted\n0::/\n", Some(512)),
+        ] {
+            assert_eq!(cgroup_limit(groups, root.path()), limit, "{groups}");
+        }
+    }
 
     #[test]
     fn memory_is_counted_in_bytes() {
