@@ -519,6 +519,14 @@ impl<'a> LedgerEntry<'a> {
         (transfers.has_owner || may_name_any && Account::is_name(self.account)) && !is_world(self.account)
     }
 
+    /// Whether the entry has a single transfer, whose amount is not padded.
+    #[inline]
+    pub(crate) fn has_shortest_amount(&self) -> bool {
+        self.transfers().next().is_some_and(|only| {
+            self.transfers.len() == 2 + varint::encoded_bytes(only.amount) + only.from.len() + only.to.len()
+        })
+    }
+
     /// Returns the only transfer, if the request would pass [`Request::check`], and [`put_entry`]
     /// would write exactly these bytes for it without a user. `None` also for lists and for entries
     /// with a link or a request key, which this function does not examine.
@@ -531,18 +539,16 @@ impl<'a> LedgerEntry<'a> {
             || self.date.is_some()
             || matches!(self.kind, Kind::Hold { .. });
         // Every other encoding is longer: a list, a user, a link, a request key, an explicit
-        // owner, a padded amount.
+        // owner.
         let shortest = size_of::<EntryHeader>()
             + flag_if(has_extras, size_of::<Extras>())
             + self.key.len()
             + self.memo.len()
             + flag_if(!self.reference.is_empty(), 1 + self.reference.len())
             + self.framed_section_bytes()
-            + 2
-            + varint::encoded_bytes(transfer.amount)
-            + transfer.from.len()
-            + transfer.to.len();
+            + self.transfers.len();
         let is_checked = self.bytes.len() == shortest
+            && self.has_shortest_amount()
             && (!self.is_forced || self.kind.pays())
             && !is_reversal_key(self.key)
             && self.is_valid();

@@ -196,7 +196,9 @@ impl TryFrom<SmolStr> for Account {
     type Error = Invalid;
 
     fn try_from(name: SmolStr) -> Result<Account, Invalid> {
-        Account::check(name.as_bytes())?;
+        if !is_ascii_name(name.as_bytes()) {
+            Account::check(name.as_bytes())?;
+        }
         Ok(Account(name))
     }
 }

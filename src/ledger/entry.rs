@@ -162,10 +162,17 @@ impl Entry {
 
     /// Like [`Entry::fields`], without copying the texts that the entry has.
     pub(crate) fn field_texts(&self) -> impl Iterator<Item = (&'static str, Cow<'_, str>)> {
+        self.texts_with(|| serde_json::to_string(&TransfersAsJson(&self.transfers)).expect("they are texts"))
+    }
+
+    /// Like [`Entry::field_texts`]. `transfers` returns the text of the transfers, if any.
+    fn texts_with(
+        &self,
+        transfers: impl FnOnce() -> String,
+    ) -> impl Iterator<Item = (&'static str, Cow<'_, str>)> {
         fn text(value: Option<impl ToString>) -> Cow<'static, str> {
             value.map(|value| value.to_string().into()).unwrap_or_default()
         }
-        let transfers = || serde_json::to_string(&TransfersAsJson(&self.transfers)).expect("they are texts");
         let all = [
             ("type", self.kind.name().into()),
             ("account", self.account.as_ref().map_or("", Account::as_str).into()),
@@ -196,13 +203,18 @@ impl Entry {
     /// The object that the commands print with `--json`: the stamp, its time, and the fields.
     pub(crate) fn to_json(&self) -> serde_json::Value {
         let times = [("stamp", self.stamp.to_string()), ("time", self.stamp.to_rfc3339())];
-        let field = |(name, text): (&'static str, String)| match name {
-            "transfers" => (name, self.transfers_as_json()),
-            "metadata" => (name, self.metadata().to_json()),
-            "forced" | "replayed" => (name, true.into()),
-            _ => (name, text.into()),
-        };
-        times.into_iter().chain(self.fields()).map(field).collect()
+        let mut object = serde_json::Map::with_capacity(8);
+        object.extend(times.map(|(name, text)| (name.into(), text.into())));
+        for (name, text) in self.texts_with(|| "-".into()) {
+            let value = match name {
+                "transfers" => self.transfers_as_json(),
+                "metadata" => self.metadata().to_json(),
+                "forced" | "replayed" => true.into(),
+                _ => text.into(),
+            };
+            object.insert(name.into(), value);
+        }
+        object.into()
     }
 
     pub(crate) fn transfers_as_json(&self) -> serde_json::Value {

@@ -97,17 +97,20 @@ impl Page {
         let end = ends
             .map(|entry| entry.stamp)
             .reduce(|one, other| if is_before(one, other) { one } else { other });
-        let mut all: BTreeMap<Stamp, Entry> = BTreeMap::new();
-        let known = pages.into_iter().flat_map(|page| page.entries);
-        for entry in known.filter(|entry| end.is_none_or(|end| !is_before(end, entry.stamp))) {
-            match all.get_mut(&entry.stamp) {
-                Some(first) => first.join(entry),
-                None => {
-                    all.insert(entry.stamp, entry);
-                }
+        let mut lists = pages.into_iter().map(|page| page.entries);
+        let mut entries = lists.next().unwrap_or_default();
+        entries.extend(lists.flatten());
+        entries.retain(|entry| end.is_none_or(|end| !is_before(end, entry.stamp)));
+
+        // The sort merges the pages, and leaves the parts of an entry in the order of the shards.
+        entries.sort_by_key(|entry| entry.stamp);
+        entries.dedup_by(|part, first| {
+            let is_same = part.stamp == first.stamp;
+            if is_same {
+                first.join(std::mem::replace(part, Entry::new(first.stamp, first.kind)));
             }
-        }
-        let mut entries: Vec<Entry> = all.into_values().collect();
+            is_same
+        });
         if selection.is_reversed {
             entries.reverse();
         }

@@ -59,6 +59,10 @@ pub(crate) fn may_be_converted(text: &str) -> bool {
 
 fn is_number(text: &str) -> bool {
     let number = text.trim_matches(NUMBER_SIGNS);
+    if number.starts_with(char::is_alphabetic) {
+        return false;
+    }
+
     let (mantissa, exponent) = number.split_once(['e', 'E']).unwrap_or((number, "0"));
     mantissa.contains(|c: char| c.is_ascii_digit())
         && mantissa.chars().all(|c| c.is_ascii_digit() || ".,' \u{a0}\u{202f}".contains(c))
@@ -68,21 +72,24 @@ fn is_number(text: &str) -> bool {
 /// Fractions such as `1/2` count too.
 fn is_date_or_time(text: &str) -> bool {
     let is_known = |word: &str| {
-        let word = word.to_lowercase();
-        TIME_MARKS.contains(&word.as_str())
-            || word.len() >= 3 && MONTHS.iter().any(|month| month.starts_with(&word))
+        // Comparing first bytes spares the other comparisons for nearly all names and keys.
+        let has_initial = |month: &&&str| month.as_bytes()[0].eq_ignore_ascii_case(&word.as_bytes()[0]);
+        TIME_MARKS.iter().any(|mark| mark.eq_ignore_ascii_case(word))
+            || word.len() >= 3
+                && MONTHS.iter().filter(has_initial).any(|month| month.starts_with(&word.to_lowercase()))
     };
-    let mut words = text.split(|c: char| !c.is_alphabetic()).filter(|word| !word.is_empty());
+    let words = || text.split(|c: char| !c.is_alphabetic()).filter(|word| !word.is_empty());
     // Only a time or a fraction has a number that is longer than a year.
-    let has_long_number = text.split(|c: char| !c.is_ascii_digit()).any(|number| number.len() > 4);
+    let has_long_number = || text.split(|c: char| !c.is_ascii_digit()).any(|number| number.len() > 4);
     // `a1` and `T7` begin with no date.
-    let begins_like_one = text.starts_with(|c: char| c.is_ascii_digit())
-        || words.clone().next().is_some_and(|word| word.len() >= 3);
+    let begins_like_one = || {
+        text.starts_with(|c: char| c.is_ascii_digit()) || words().next().is_some_and(|word| word.len() >= 3)
+    };
 
-    text.chars().all(|c| c.is_alphanumeric() || "-/.:,+ ".contains(c))
-        && (!has_long_number || text.contains([':', '/']))
-        && begins_like_one
-        && words.all(is_known)
+    words().all(is_known)
+        && text.chars().all(|c| c.is_alphanumeric() || "-/.:,+ ".contains(c))
+        && (!has_long_number() || text.contains([':', '/']))
+        && begins_like_one()
 }
 
 #[cfg(test)]

@@ -12,6 +12,7 @@
 //!   that imports have stored.
 //! * The library accepts any quotes. One that is never closed would swallow the payments below it.
 
+use std::borrow::Cow;
 use std::io::{self, BufRead, Read};
 
 use csv_core::ReadFieldResult;
@@ -38,23 +39,29 @@ const MAX_CELLS: usize = 1024;
 
 /// Escapes a user's text, such as a name, a key or a memo, as a cell. It is not meant for amounts
 /// and times: they need no escaping, and a negative number would become text.
-pub(crate) fn cell(text: &str) -> String {
-    let is_converted = may_be_converted(text) && !text.starts_with(char::is_alphabetic);
+pub(crate) fn cell(text: &str) -> Cow<'_, str> {
+    let is_converted = !text.starts_with(char::is_alphabetic) && may_be_converted(text);
     escaped_cell(text, is_converted)
 }
 
 /// Like [`cell`], but also escapes words that a spreadsheet converts, such as `true` and `MARCH1`.
 /// [`Cell::unescape_word`] reverts that.
-pub(crate) fn export_cell(text: &str) -> String {
+pub(crate) fn export_cell(text: &str) -> Cow<'_, str> {
     escaped_cell(text, may_be_converted(text))
 }
 
 /// Returns the cell with some metadata as a JSON object, which is empty if there is none.
 pub(crate) fn metadata_cell(labels: &Labels) -> String {
-    cell(&labels.metadata_text().unwrap_or_default())
+    labels.metadata_text().map(|text| cell(&text).into_owned()).unwrap_or_default()
 }
 
-fn escaped_cell(text: &str, is_converted: bool) -> String {
+fn escaped_cell(text: &str, is_converted: bool) -> Cow<'_, str> {
+    // Most names and keys have no character that any of the rules below looks for.
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'/' | b':' | b'_');
+    if !is_converted && text.bytes().all(is_plain) && !text.starts_with('-') {
+        return text.into();
+    }
+
     let needs_escape = is_converted || is_spreadsheet_value(text) || text.starts_with(is_blank);
     let mut escaped = String::with_capacity(text.len());
     for (index, part) in text.split_inclusive(BREAKS).enumerate() {
@@ -65,9 +72,9 @@ fn escaped_cell(text: &str, is_converted: bool) -> String {
     }
     let is_special = |byte: u8| SEPARATORS.contains(&byte) || b"\"\r\n".contains(&byte);
     if text.bytes().any(is_special) || text.ends_with(is_blank) {
-        return format!("\"{}\"", escaped.replace('"', "\"\""));
+        return format!("\"{}\"", escaped.replace('"', "\"\"")).into();
     }
-    escaped
+    escaped.into()
 }
 
 /// Whether `text` looks like a value that a spreadsheet has reformatted or computed: `1.2E+15`,

@@ -21,7 +21,11 @@ pub(crate) fn push_escaped(text: &mut String, c: char) {
 /// Encodes a value as JSON with all hidden characters escaped, so that no reader sees a line break
 /// in it.
 pub(crate) fn json_line(value: &serde_json::Value) -> String {
-    let json = value.to_string();
+    let json = serde_json::to_string(value).expect("a value has only string keys");
+    if json.bytes().fold(true, |is_plain, byte| is_plain & (b' '..=b'~').contains(&byte)) {
+        return json;
+    }
+
     let mut line = String::with_capacity(json.len());
     for c in json.chars() {
         if is_hidden(c) {

@@ -1,6 +1,7 @@
 //! Recomputes the balances of one shard from the transfers in its journal alone.
 
-use std::collections::{BTreeMap, HashMap};
+use foldhash::HashMap;
+use smallvec::SmallVec;
 
 use crate::bank::named::JournalEvent;
 use crate::base::config::{BucketMap, Cut};
@@ -17,12 +18,40 @@ fn text(name: &[u8]) -> std::borrow::Cow<'_, str> {
     String::from_utf8_lossy(name)
 }
 
+/// Returns the accounts of `shard` whose money the event moves, sorted by name, each with its net
+/// change. The caller takes a change out when it finds its line.
+fn net_changes<'a>(
+    shard: ShardId,
+    map: &BucketMap,
+    event: &JournalEvent<'a>,
+) -> SmallVec<(&'a [u8], Option<i128>), 2> {
+    let mut changes = SmallVec::new();
+    for transfer in event.entry.filter(|entry| entry.kind.pays()).iter().flat_map(|entry| entry.transfers()) {
+        for (name, other, sign) in [(transfer.from, transfer.to, -1), (transfer.to, transfer.from, 1)] {
+            if home(map, event.stamp, name, other) == shard {
+                changes.push((name, Some(sign * i128::from(transfer.amount))));
+            }
+        }
+    }
+
+    changes.sort_unstable_by_key(|(name, _)| *name);
+    changes.dedup_by(|next, sum| {
+        let is_same = next.0 == sum.0;
+        if is_same {
+            sum.1 = sum.1.zip(next.1).map(|(sum, next)| sum + next);
+        }
+        is_same
+    });
+    changes
+}
+
 /// The recomputed balances of a shard's accounts, including its part of each `world` account.
 #[derive(Default)]
 pub(super) struct RecomputedBalances {
     /// The index in `balances` of each account, by name.
     indices: HashMap<Box<[u8]>, u32>,
-    balances: Vec<i128>,
+    /// The names are repeated here, so that a statement line needs no search.
+    balances: Vec<(SmallVec<u8, 24>, i128)>,
     opened: u64,
 }
 
@@ -37,7 +66,7 @@ impl RecomputedBalances {
         let is_new = !self.indices.contains_key(name);
         if is_new {
             self.indices.insert(name.into(), self.balances.len() as u32);
-            self.balances.push(0);
+            self.balances.push((name.into(), 0));
         }
         is_new
     }
@@ -52,7 +81,7 @@ impl RecomputedBalances {
             if !is_world(name) {
                 self.opened += u64::from(kept.contains(bucket_of(name)));
             } else if side == cut.child {
-                self.balances[*position as usize] = 0;
+                self.balances[*position as usize].1 = 0;
             }
         }
     }
@@ -77,17 +106,12 @@ impl RecomputedBalances {
         if !entry.kind.pays() && home(map, event.stamp, entry.account, entry.account) != shard {
             problem = Some(format!("{} belongs to another shard", text(entry.account)));
         }
-        let mut changes: BTreeMap<&[u8], i128> = BTreeMap::new();
-        for transfer in entry.transfers().filter(|_| entry.kind.pays()) {
-            for (name, other, sign) in [(transfer.from, transfer.to, -1), (transfer.to, transfer.from, 1)] {
-                if home(map, event.stamp, name, other) == shard {
-                    *changes.entry(name).or_default() += sign * i128::from(transfer.amount);
-                }
-            }
-        }
+        let mut changes = net_changes(shard, map, event);
         for (name, line) in event.lines_with_accounts() {
-            let change = changes.remove(name).unwrap_or_default();
-            let Some(&position) = self.indices.get(name).filter(|position| **position == line.position)
+            let found = changes.binary_search_by_key(&name, |(name, _)| name);
+            let change = found.ok().and_then(|index| changes[index].1.take()).unwrap_or_default();
+            let Some(account) =
+                self.balances.get_mut(line.position as usize).filter(|account| *account.0 == *name)
             else {
                 problem.get_or_insert_with(|| {
                     format!(
@@ -99,23 +123,26 @@ impl RecomputedBalances {
             };
             // Continue from the line's balance, so that one wrong amount does not make all later
             // lines look wrong.
-            let before = std::mem::replace(&mut self.balances[position as usize], line.balance);
-            let name = text(name);
+            let before = std::mem::replace(&mut account.1, line.balance);
+            let name = || text(name);
             let balance = before.saturating_add(change);
             if line.change != change {
                 let stated = line.change;
                 problem.get_or_insert(format!(
-                    "the transfers change {name} by {change}, but its line says {stated}"
+                    "the transfers change {} by {change}, but its line says {stated}",
+                    name()
                 ));
             } else if line.balance != balance {
                 let stated = line.balance;
                 problem.get_or_insert(format!(
-                    "the transfers leave {name} with {balance}, but its line says {stated}"
+                    "the transfers leave {} with {balance}, but its line says {stated}",
+                    name()
                 ));
             }
         }
         problem.or_else(|| {
-            changes.keys().next().map(|name| format!("{} has a transfer, but no statement line", text(name)))
+            let (name, _) = changes.iter().find(|(_, change)| change.is_some())?;
+            Some(format!("{} has a transfer, but no statement line", text(name)))
         })
     }
 
@@ -125,7 +152,7 @@ impl RecomputedBalances {
         let differs = |(name, live): &(Account, i128)| match self.indices.get(name.as_bytes()) {
             None => Some(format!("its state has {name}, which the journal never opens")),
             Some(position) => {
-                let computed = self.balances[*position as usize];
+                let computed = self.balances[*position as usize].1;
                 (computed != *live).then(|| {
                     format!("its state gives {name} a balance of {live}, but the journal {computed}")
                 })

@@ -15,7 +15,7 @@ use std::ops::Range;
 use super::balances::home;
 use super::report::{Differences, EventLocation};
 use super::walk::JournalWalk;
-use crate::bank::command::{self, LedgerEntry};
+use crate::bank::command::{self, EntryTransfer, LedgerEntry};
 use crate::bank::named::JournalEvent;
 use crate::base::config::BucketMap;
 use crate::base::types::ShardId;
@@ -99,6 +99,10 @@ impl Matching {
     pub(super) fn add(&mut self, location: EventLocation, event: &JournalEvent<'_>) -> Option<String> {
         self.gaps.extend(event.details.backup.map(|kept| Stamp::last_of(kept)..event.stamp));
         let entry = event.entry.filter(|entry| entry.kind.pays())?;
+        if self.is_complete_alone(location, &entry) {
+            return None;
+        }
+
         let mut request = entry.to_request();
         let settles = request.key.as_ref().and_then(|key| key.strip_prefix(SETTLES)?.parse::<Stamp>().ok());
         if entry.is_forced
@@ -156,6 +160,20 @@ impl Matching {
             self.without_issuer.push(location);
         }
         None
+    }
+
+    /// Whether `entry` is a plain transfer within the shard that has issued its stamp. Most are.
+    fn is_complete_alone(&self, location: EventLocation, entry: &LedgerEntry<'_>) -> bool {
+        let EventLocation { shard, stamp, .. } = location;
+        let is_local = |one: EntryTransfer<'_>| {
+            home(&self.map, stamp, one.from, one.to) == shard
+                && home(&self.map, stamp, one.to, one.from) == shard
+        };
+        entry.is_simple_transfer()
+            && entry.has_shortest_amount()
+            && stamp.shard() == shard
+            && entry.transfers().all(is_local)
+            && !self.incomplete.contains_key(&stamp)
     }
 
     /// Reports the sides and transfers that are missing and can no longer arrive, and stamps whose

@@ -1,10 +1,10 @@
 //! Detects duplicate stamps (L3) and duplicate idempotency keys (L5), in bounded memory.
 
-use std::collections::{BTreeSet, HashSet};
-use std::hash::{BuildHasher, RandomState};
+use std::collections::BTreeSet;
 
-use crate::bank::command::LedgerEntry;
-use crate::bank::named::{JournalEvent, index_hash};
+use foldhash::HashSet;
+
+use crate::bank::named::{JournalEvent, hash_key, short_hash};
 use crate::base::types::ShardId;
 use crate::ledger::{EntryKind, Stamp};
 
@@ -29,8 +29,10 @@ impl StampChecker {
         let has_valid_issuer =
             event.entry.is_none_or(|entry| entry.kind.pays()) || event.stamp.shard() == shard;
         let is_late = event.stamp.nanos() <= self.settled;
-        let is_new = self.unsettled.insert(event.stamp);
         self.settled = self.settled.max(event.shard_settled);
+        // Most events are settled at once.
+        let is_alone = self.unsettled.is_empty() && event.stamp.nanos() <= self.settled;
+        let is_new = is_alone || self.unsettled.insert(event.stamp);
         while let Some(first) = self.unsettled.first()
             && (first.nanos() <= self.settled || self.unsettled.len() > MAX_STAMPS)
         {
@@ -51,7 +53,7 @@ impl StampChecker {
 }
 
 /// The ways in which a key can be used. Each may occur at most once per key.
-#[derive(Clone, Copy, Hash)]
+#[derive(Clone, Copy)]
 enum KeyUseKind {
     First,
     /// The end of the key's reservation, whether it is posted, voided or expires.
@@ -63,7 +65,8 @@ enum KeyUseKind {
 /// Checks the uses of idempotency keys for duplicates. If there are too many, it keeps a random
 /// sample of the keys, so each audit checks different ones.
 pub(super) struct KeyChecker {
-    hashers: [RandomState; 2],
+    /// Changes the hashes of the keys, and so chooses the sample.
+    salt: u128,
     seen: HashSet<u128>,
     capacity: usize,
     /// The number of trailing zero bits that a key's hash needs to be in the sample.
@@ -78,7 +81,7 @@ impl Default for KeyChecker {
 
 impl KeyChecker {
     pub(super) fn with_capacity(capacity: usize) -> KeyChecker {
-        KeyChecker { hashers: Default::default(), seen: HashSet::new(), capacity, zeros: 0 }
+        KeyChecker { salt: rand::random(), seen: HashSet::default(), capacity, zeros: 0 }
     }
 
     /// Returns the sampling ratio `n`: one in `n` keys is checked.
@@ -86,11 +89,10 @@ impl KeyChecker {
         1 << self.zeros
     }
 
-    /// Records a use of the entry's key. Returns whether the key is in the sample and has had this
-    /// use before.
-    fn record_use(&mut self, entry: &LedgerEntry<'_>, used: KeyUseKind) -> bool {
-        let [high, low] = self.hashers.each_ref().map(|one| one.hash_one((entry.account, entry.key, used)));
-        let hash = u128::from(high) << u64::BITS | u128::from(low);
+    /// Records a use of the key with this hash. Returns whether the key is in the sample and has
+    /// had this use before.
+    fn record_use(&mut self, key: u128, used: KeyUseKind) -> bool {
+        let hash = key ^ self.salt ^ (used as u128) << u64::BITS;
         hash.trailing_zeros() >= self.zeros && !self.seen.insert(hash)
     }
 
@@ -98,15 +100,16 @@ impl KeyChecker {
     /// occurred before, or if the key is indexed under the wrong hash.
     pub(super) fn check(&mut self, event: &JournalEvent<'_>) -> Option<String> {
         let (entry, indexed) = event.entry.zip(event.details.key)?;
+        let key = hash_key(entry.account, entry.key);
         let is_repeated = match event.kind() {
             EntryKind::Post => {
-                let has_paid = self.record_use(&entry, KeyUseKind::Post);
-                let has_ended = self.record_use(&entry, KeyUseKind::End);
+                let has_paid = self.record_use(key, KeyUseKind::Post);
+                let has_ended = self.record_use(key, KeyUseKind::End);
                 // L9: a replayed `POST` may follow the end of its reservation.
                 has_paid || has_ended && !entry.is_replayed
             }
-            EntryKind::Void | EntryKind::Expire => self.record_use(&entry, KeyUseKind::End),
-            _ => self.record_use(&entry, KeyUseKind::First) && !entry.blocks_key(),
+            EntryKind::Void | EntryKind::Expire => self.record_use(key, KeyUseKind::End),
+            _ => self.record_use(key, KeyUseKind::First) && !entry.blocks_key(),
         };
         while self.seen.len() > self.capacity {
             self.zeros += 1;
@@ -114,9 +117,7 @@ impl KeyChecker {
         }
         let problem = match is_repeated {
             true => "has taken effect before",
-            false if indexed != index_hash(entry.account, entry.key) => {
-                "does not match the hash under which it is indexed"
-            }
+            false if indexed != short_hash(key) => "does not match the hash under which it is indexed",
             false => return None,
         };
         let [account, key] = [entry.account, entry.key].map(String::from_utf8_lossy);

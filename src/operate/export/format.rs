@@ -30,11 +30,19 @@ impl ExportFormat {
         }
     }
 
-    /// Returns the rows of an entry, each with its line ending.
-    pub(crate) fn entry(self, entry: &Entry) -> String {
+    /// Returns the rows of some entries, each with its line ending.
+    pub(crate) fn entries<'a>(self, entries: impl IntoIterator<Item = &'a Entry>) -> String {
+        let mut text = String::new();
+        for entry in entries {
+            self.put_entry(entry, &mut text);
+        }
+        text
+    }
+
+    fn put_entry(self, entry: &Entry, text: &mut String) {
         match self {
-            ExportFormat::Csv if entry.kind.moves_money() => transfer_rows(entry),
-            ExportFormat::Csv => String::new(),
+            ExportFormat::Csv if entry.kind.moves_money() => put_transfer_rows(entry, text),
+            ExportFormat::Csv => {}
             ExportFormat::Json => {
                 let mut object = entry.to_json();
                 // A5: an import of this export needs the key to distinguish a second post from a
@@ -46,7 +54,7 @@ impl ExportFormat {
                 if let Some(refusal) = entry.annex.labels.refusal() {
                     object["refusal"] = refusal.to_string().into();
                 }
-                json_line(&object)
+                text.push_str(&json_line(&object));
             }
         }
     }
@@ -62,10 +70,10 @@ impl ExportFormat {
     }
 }
 
-fn transfer_rows(entry: &Entry) -> String {
-    let stamp = entry.stamp;
+fn put_transfer_rows(entry: &Entry, text: &mut String) {
+    let stamp = entry.stamp.to_text();
     let time = entry.stamp.to_rfc3339();
-    let kind = entry.kind;
+    let kind = entry.kind.name();
     let account = entry.account.as_ref().map_or("", Account::as_str);
     let [account, key, memo, user, reference, request_key] =
         [account, &entry.key, &entry.memo, &entry.user, entry.reference(), entry.request_key()]
@@ -73,13 +81,35 @@ fn transfer_rows(entry: &Entry) -> String {
     let date = entry.date.map(|date| date.to_string()).unwrap_or_default();
     let metadata = metadata_cell(&entry.annex.labels);
     let fingerprint = entry.annex.labels.fingerprint().map(|print| print.to_string()).unwrap_or_default();
-    let row = |(NamedTransfer { from, to, amount }, leg): (&NamedTransfer, usize)| {
+
+    for (NamedTransfer { from, to, amount }, leg) in entry.transfers.iter().zip(1_usize..) {
         let [from, to] = [from, to].map(|account| cell(account.as_str()));
-        format!(
-            "{stamp},{time},{kind},{account},{key},{from},{to},{amount},{date},{memo},{user},{leg},{reference},{request_key},{metadata},{fingerprint}\n"
-        )
-    };
-    entry.transfers.iter().zip(1..).map(row).collect()
+        let [amount, leg] = [amount.to_string(), leg.to_string()];
+        let cells: [&str; _] = [
+            &stamp,
+            &time,
+            kind,
+            &account,
+            &key,
+            &from,
+            &to,
+            &amount,
+            &date,
+            &memo,
+            &user,
+            &leg,
+            &reference,
+            &request_key,
+            &metadata,
+            &fingerprint,
+        ];
+        for cell in cells {
+            text.push_str(cell);
+            text.push(',');
+        }
+        text.pop();
+        text.push('\n');
+    }
 }
 
 fn json_line(value: &Value) -> String {

@@ -1,12 +1,13 @@
 //! `bank export`: writes the journal, or all named accounts, to standard output.
 //!
-//! A background thread reads the pages from the bank (`read`) and formats them (`format`). The main
-//! thread writes the formatted pieces (`write`), so it notices Ctrl-C even while the reader waits
-//! for the bank. At most three pages are in memory. An export of balances by value date also keeps
+//! A background thread reads the pages from the bank (`read`). Meanwhile the main thread formats
+//! (`format`) and writes them (`write`), so it also notices Ctrl-C while the reader waits for the
+//! bank. At most 50 pages are in memory. An export of balances by value date also keeps
 //! a sum for each account that has entries with a later date.
 
 mod format;
 mod read;
+mod stretches;
 mod write;
 
 use std::path::PathBuf;
@@ -115,8 +116,8 @@ pub fn export(args: &ExportArgs) -> Result<Exit, CommandError> {
     let file = args.config.is_file().then(|| ReloadedConfig::open(&args.config)).transpose();
     let file = file.map_err(CommandError::usage)?.and_then(|(_, file)| file);
     let bank = Bank::start(&config, file).map_err(CommandError::usage)?;
-    let (send, events) = bounded(1);
-    let read = move || ExportReader::new(bank, format, send).run(subject);
+    let (send, events) = bounded(3 * stretches::STRETCH_PAGES);
+    let read = move || ExportReader::new(bank, send).run(subject);
     std::thread::Builder::new().spawn(read).or_usage("no thread can read from the bank")?;
-    write::write(&events, format.header(&subject))
+    write::write(&events, format, format.header(&subject))
 }

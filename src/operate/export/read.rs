@@ -1,13 +1,14 @@
-//! Reads the pages of an export from the bank, and sends them, formatted, to the writing thread.
+//! Reads the pages of an export from the bank, and sends them to the writing thread.
 
 use std::collections::HashMap;
 use std::time::Duration;
 
 use crossbeam::channel::Sender;
 
-use super::{ExportFormat, ExportStart, ExportSubject, JournalRange, value_date};
+use super::stretches::{Stretches, end_of};
+use super::{ExportStart, ExportSubject, JournalRange, value_date};
 use crate::client::{Bank, Error};
-use crate::ledger::{Account, Date, Entry, Page, Query, Reading, Selection, Stamp};
+use crate::ledger::{Account, Date, Entry, ListedAccount, Page, Query, Reading, Selection, Stamp};
 
 /// The time, in milliseconds, that one query waits for a new entry if the export follows the
 /// journal.
@@ -16,9 +17,14 @@ const WAIT_MS: u64 = 1000;
 /// answer. Its retries then use the normal timeout.
 const FIRST_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The formatted text of some complete entries or accounts.
+pub(super) enum ExportItems {
+    Entries(Vec<Entry>),
+    Accounts(Vec<ListedAccount>),
+}
+
+/// Some complete entries or accounts.
 pub(super) struct ExportPiece {
-    pub text: String,
+    pub items: ExportItems,
     /// The number of entries or accounts, including those that have no row.
     pub count: usize,
     /// For the journal: the stamp of the last entry.
@@ -61,13 +67,12 @@ pub(super) enum ExportStop {
 
 pub(super) struct ExportReader {
     bank: Bank,
-    format: ExportFormat,
     events: Sender<ExportEvent>,
 }
 
 impl ExportReader {
-    pub(super) fn new(bank: Bank, format: ExportFormat, events: Sender<ExportEvent>) -> ExportReader {
-        ExportReader { bank, format, events }
+    pub(super) fn new(bank: Bank, events: Sender<ExportEvent>) -> ExportReader {
+        ExportReader { bank, events }
     }
 
     pub(super) fn run(self, subject: ExportSubject) {
@@ -101,8 +106,9 @@ impl ExportReader {
             for listed in &mut page {
                 listed.balance -= later.get(&listed.account).unwrap_or(&0);
             }
-            let text = page.iter().map(|listed| self.format.account(listed)).collect();
-            self.send(ExportEvent::Piece(ExportPiece { text, count: page.len(), last: None, share: None }))?;
+            let count = page.len();
+            let items = ExportItems::Accounts(page);
+            self.send(ExportEvent::Piece(ExportPiece { items, count, last: None, share: None }))?;
         }
         Ok(())
     }
@@ -149,26 +155,32 @@ impl ExportReader {
         {
             return Err(ExportStop::Restored { at, backup });
         }
+
+        let read = |bank: &Bank, from, to| {
+            page(bank, &Query::Stream { selection: Selection::ALL.from(from).to(to), wait_ms })
+        };
+        let mut stretches = Stretches::default();
+        let mut pages = Vec::new().into_iter();
         while from <= to {
-            let query = Query::Stream { selection: Selection::ALL.from(from).to(to), wait_ms };
-            let Page { mut entries, settled, is_truncated } =
-                self.call_with_retries(range, |bank| page(bank, &query))?;
-            let reached = match entries.last() {
-                Some(last) if is_truncated => last.stamp,
-                _ => settled,
+            let page = match pages.next() {
+                Some(page) => page?,
+                None if range.is_followed => self.call_with_retries(range, |bank| read(bank, from, to))?,
+                None => {
+                    pages =
+                        stretches.next_pages(from, to, &|from, to| read(&self.bank, from, to)).into_iter();
+                    continue;
+                }
             };
+            let reached = end_of(&page);
+            let mut entries = page.entries;
             let stop = self.stop_at_restore(&mut entries, range.from, present)?;
             if let Some(last) = entries.last().map(|entry| entry.stamp) {
                 let first: Stamp = *first.get_or_insert(entries[0].stamp);
-                let selected = entries.iter().filter(|entry| range.includes_date_of(entry));
-                let text = selected.map(|entry| self.format.entry(entry)).collect();
                 let share = Some(fraction_done(first, last, known));
-                self.send(ExportEvent::Piece(ExportPiece {
-                    text,
-                    count: entries.len(),
-                    last: Some(last),
-                    share,
-                }))?;
+                let count = entries.len();
+                entries.retain(|entry| range.includes_date_of(entry));
+                let items = ExportItems::Entries(entries);
+                self.send(ExportEvent::Piece(ExportPiece { items, count, last: Some(last), share }))?;
             }
             if let Some(stop) = stop {
                 return Err(stop);

@@ -9,7 +9,8 @@ use std::time::{Duration, Instant};
 use crossbeam::channel::{Receiver, select_biased};
 use indicatif::{HumanCount, ProgressBar};
 
-use super::read::{ExportEvent, ExportPiece, ExportStop};
+use super::ExportFormat;
+use super::read::{ExportEvent, ExportItems, ExportPiece, ExportStop};
 use crate::ledger::Stamp;
 use crate::terminal::exit::{CommandError, Exit, ResultExt};
 use crate::terminal::print;
@@ -23,7 +24,11 @@ const BAR_STEPS: u64 = 1000;
 
 /// Writes what the reading thread sends, until the export completes, fails or is interrupted. A
 /// closed output pipe ends it with success.
-pub(super) fn write(events: &Receiver<ExportEvent>, header: &str) -> Result<Exit, CommandError> {
+pub(super) fn write(
+    events: &Receiver<ExportEvent>,
+    format: ExportFormat,
+    header: &str,
+) -> Result<Exit, CommandError> {
     let interrupt = interrupt_or_exit()?;
     let mut output = ExportWriter::open().or_failure("standard output cannot be written")?;
     loop {
@@ -37,7 +42,7 @@ pub(super) fn write(events: &Receiver<ExportEvent>, header: &str) -> Result<Exit
         };
         let written = match event {
             ExportEvent::Begun => output.begin(header),
-            ExportEvent::Piece(piece) => output.add(&piece),
+            ExportEvent::Piece(piece) => output.add(format, &piece),
             ExportEvent::Scanned(count, share) => {
                 output.show_progress(Some(share), format!("{} entries read", HumanCount(count as u64)));
                 continue;
@@ -98,8 +103,13 @@ impl ExportWriter {
         if self.size().is_some_and(|size| size > 0) { Ok(()) } else { self.put(header) }
     }
 
-    fn add(&mut self, piece: &ExportPiece) -> io::Result<()> {
-        self.put(&piece.text)?;
+    fn add(&mut self, format: ExportFormat, piece: &ExportPiece) -> io::Result<()> {
+        let text = match &piece.items {
+            ExportItems::Entries(entries) => format.entries(entries),
+            ExportItems::Accounts(accounts) => accounts.iter().map(|listed| format.account(listed)).collect(),
+        };
+        self.put(&text)?;
+
         self.count += piece.count;
         self.last = piece.last;
         let count = HumanCount(self.count as u64);
