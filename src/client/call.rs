@@ -12,6 +12,7 @@ use smallvec::SmallVec;
 use crate::base::types::{Reason, Transfer, TxnId};
 use crate::calls::failure::Failure;
 use crate::calls::{Op, Outcome, ReadOutcome, Unserved, WriteOutcome, results};
+use crate::client::lanes::is_payment;
 use crate::client::relay::{MAX_IN_FLIGHT, RelayReply};
 use crate::client::retry::{AttemptHistory, CallerKind};
 use crate::client::schedule::Scheduler;
@@ -20,6 +21,9 @@ use crate::client::{Bank, Error, Receipt};
 /// The backoff before an operation is retried. A gateway probes for a majority at about the same
 /// interval.
 pub(super) const RETRY_BACKOFF: Duration = Duration::from_millis(100);
+
+/// A large call is sent in parts of this many operations, each as soon as it is encoded.
+const SENT_AT_ONCE: usize = 1024;
 
 /// A transfer, or a transaction of several transfers, with a client-chosen id.
 pub(super) struct ClientIdOp {
@@ -94,39 +98,54 @@ impl Bank {
         expiry: Expiry,
         interpret: impl Fn(&Op, Outcome, Option<Reason>) -> Result<T, Failure>,
     ) -> Vec<Result<T, Error>> {
-        match self.check_transport() {
-            Ok(()) => self.call_with_retries(ops, expiry, interpret, Error::of),
-            Err(broken) => ops.iter().map(|_| Err(broken.clone())).collect(),
-        }
+        let are_payments = ops.iter().all(|op| is_payment(op.borrow()));
+        let payments = are_payments.then_some(ops.len());
+        self.call_lazily(ops.iter().map(Borrow::borrow), payments, expiry, interpret)
     }
 
-    /// Like [`Bank::call`], but `to_error` converts each final failure into an error, and the
-    /// transport is not checked first.
-    pub(super) fn call_with_retries<T, E>(
+    /// Like [`Bank::call`], but sends the first operations while it takes the others from `later`,
+    /// so that the servers need not wait for all. `payments` is their number, if all are payments.
+    pub(super) fn call_lazily<T, O: Borrow<Op>>(
         &self,
-        ops: &[impl Borrow<Op>],
+        later: impl Iterator<Item = O>,
+        payments: Option<usize>,
         Expiry { deadline, last_attempt }: Expiry,
         interpret: impl Fn(&Op, Outcome, Option<Reason>) -> Result<T, Failure>,
-        to_error: impl Fn(&Op, Failure) -> E,
-    ) -> Vec<Result<T, E>> {
+    ) -> Vec<Result<T, Error>> {
+        if let Err(broken) = self.check_transport() {
+            return later.map(|_| Err(broken.clone())).collect();
+        }
+
         let transport = &self.shared.transport;
-        let mut scheduler = schedule(ops);
-        let op_with_index = |number: usize| (number, ops[number].borrow().clone());
+        let mut later = later.peekable();
+        let mut ops: Vec<O> = Vec::with_capacity(payments.unwrap_or_default());
+        let mut scheduler = Scheduler::new(MAX_IN_FLIGHT);
         // The replies of several shards come in no useful order, so small results save cache
         // misses.
-        let mut results: Vec<Option<Result<T, Box<Failure>>>> = ops.iter().map(|_| None).collect();
-        let mut attempts = vec![AttemptHistory::default(); ops.len()];
-        let mut unfinished = ops.len();
+        let mut results: Vec<Option<Result<T, Box<Failure>>>> = Vec::new();
+        let mut attempts = Vec::new();
+        let mut unfinished = 0;
         // The operations that await a retry, as (due time, index in `ops`). All backoffs have the
         // same length, so the queue is sorted by time.
         let mut backing_off: VecDeque<(Instant, usize)> = VecDeque::new();
         let mut rejection = None;
         let (to, replies) = unbounded();
-        let payments =
-            self.shared.lanes.as_ref().and_then(|lanes| lanes.begin(ops.iter().map(Borrow::borrow)));
+        let payments = self.shared.lanes.as_ref().zip(payments).and_then(|(lanes, count)| lanes.begin(count));
         let began = transport.now();
-        while unfinished > 0 && last_attempt.is_none_or(|last| transport.wall_time() <= last) {
+        while (unfinished > 0 || later.peek().is_some())
+            && last_attempt.is_none_or(|last| transport.wall_time() <= last)
+        {
+            for op in later.by_ref().take(SENT_AT_ONCE) {
+                scheduler.push(&op.borrow().numbered_accounts().collect::<SmallVec<_, 2>>());
+                ops.push(op);
+                unfinished += 1;
+            }
+            results.resize_with(ops.len(), || None);
+            attempts.resize(ops.len(), AttemptHistory::default());
+            let has_later = later.peek().is_some();
+
             let now = transport.now();
+            let op_with_index = |number: usize| (number, ops[number].borrow().clone());
             let ready: SmallVec<usize, 4> = std::iter::from_fn(|| scheduler.next()).collect();
             let mut due: Vec<_> = ready.into_iter().map(op_with_index).collect();
             if let Some(payments) = &payments {
@@ -138,6 +157,10 @@ impl Bank {
             if !due.is_empty() {
                 transport.submit(due, &to, (unfinished == 1).then_some(until));
             }
+            if has_later {
+                continue;
+            }
+
             let first = transport.receive(&replies, until);
             if first.is_none() && transport.now() >= deadline {
                 break;
@@ -168,11 +191,15 @@ impl Bank {
                 backing_off.push_back((transport.now() + RETRY_BACKOFF, number));
             }
         }
+
+        ops.extend(later);
+        results.resize_with(ops.len(), || None);
+        attempts.resize(ops.len(), AttemptHistory::default());
         let conclude = |(number, result): (usize, Option<Result<T, Box<Failure>>>)| {
             let op = ops[number].borrow();
             match result {
-                Some(result) => result.map_err(|failure| to_error(op, *failure)),
-                None => Err(to_error(
+                Some(result) => result.map_err(|failure| Error::of(op, *failure)),
+                None => Err(Error::of(
                     op,
                     attempts[number].give_up(CallerKind::Independent, op, rejection.clone()),
                 )),
@@ -210,17 +237,4 @@ impl Bank {
         }
         Ok(())
     }
-}
-
-/// Returns a scheduler in which each operation waits for the earlier operations on the same
-/// numbered accounts.
-fn schedule(ops: &[impl Borrow<Op>]) -> Scheduler {
-    let mut scheduler = Scheduler::new(MAX_IN_FLIGHT);
-    let mut accounts = Vec::new();
-    for op in ops {
-        accounts.clear();
-        accounts.extend(op.borrow().numbered_accounts());
-        scheduler.push(&accounts);
-    }
-    scheduler
 }

@@ -86,14 +86,9 @@ impl Lanes {
         }
     }
 
-    /// Registers a call. Returns `None` if there are no lanes, or if any of `ops` is not a payment.
-    pub(super) fn begin<'o>(
-        &self,
-        mut ops: impl ExactSizeIterator<Item = &'o Op>,
-    ) -> Option<PaymentCall<'_>> {
-        let count = ops.len();
-        let pays = |op: &Op| matches!(op, Op::Ledger { request, .. } if request.pays());
-        if self.all.is_empty() || !ops.all(pays) {
+    /// Registers a call of `count` payments. Returns `None` if there are no lanes.
+    pub(super) fn begin(&self, count: usize) -> Option<PaymentCall<'_>> {
+        if self.all.is_empty() {
             return None;
         }
         self.in_progress.fetch_add(count, Ordering::Relaxed);
@@ -175,6 +170,10 @@ impl Drop for PaymentCall<'_> {
             self.lanes.note_use();
         }
     }
+}
+
+pub(super) fn is_payment(op: &Op) -> bool {
+    matches!(op, Op::Ledger { request, .. } if request.pays())
 }
 
 fn shard_of(map: &BucketMap, op: &Op) -> ShardId {

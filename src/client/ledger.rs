@@ -10,6 +10,9 @@ use crate::calls::{Op, Outcome, RequestPacker};
 use crate::client::{Bank, Error, Executed};
 use crate::ledger::{Account, AccountInfo, Request, Stamp};
 
+/// The number of requests that are encoded together.
+const PACKED_AT_ONCE: usize = 256;
+
 impl Bank {
     /// Executes a transaction of named accounts, and returns its stamp.
     ///
@@ -37,22 +40,36 @@ impl Bank {
     /// Each transaction has its own result, and all share one timeout. They may take effect in any
     /// order; use [`Bank::execute_in_order`] if the order matters.
     pub fn execute_all(&self, requests: impl IntoIterator<Item = Request>) -> Vec<Result<Stamp, Error>> {
-        let mut packer = RequestPacker::default();
+        // Nothing is sent before the caller's iterator has ended, because it may panic.
+        let requests = Vec::from_iter(requests);
+        let count = requests.len();
+        let payments = requests.iter().all(|request| request.kind().pays()).then_some(count);
+
         let mut invalid_requests = BTreeMap::new();
-        for (number, request) in requests.into_iter().enumerate() {
-            match request.check() {
-                Ok(()) => packer.push(&with_random_key_if_missing(request, || self.random())),
-                Err(invalid) => _ = invalid_requests.insert(number, invalid),
+        let mut valid =
+            requests.into_iter().enumerate().filter_map(|(number, request)| match request.check() {
+                Ok(()) => Some(with_random_key_if_missing(request, || self.random())),
+                Err(invalid) => {
+                    invalid_requests.insert(number, invalid);
+                    None
+                }
+            });
+        let packs = std::iter::from_fn(|| {
+            let mut packer = RequestPacker::default();
+            for request in valid.by_ref().take(PACKED_AT_ONCE) {
+                packer.push(&request);
             }
-        }
-        let ops: Vec<Op> = packer.finish().into_iter().map(Op::from).collect();
-        let results = self.call(&ops, self.deadline().into(), |op, outcome, obstacle| {
+            Some(packer.finish()).filter(|pack| !pack.is_empty())
+        });
+
+        let ops = packs.flatten().map(Op::from);
+        let results = self.call_lazily(ops, payments, self.deadline().into(), |op, outcome, obstacle| {
             executed(op, &outcome, obstacle).map(|executed| executed.stamp)
         });
         if invalid_requests.is_empty() {
             return results;
         }
-        let count = ops.len() + invalid_requests.len();
+
         let mut results = results.into_iter();
         let mut merged = Vec::with_capacity(count);
         for number in 0..count {

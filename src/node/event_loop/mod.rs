@@ -478,6 +478,8 @@ impl<D: SharedDisk> Node<D> {
             inputs.clear();
         } else {
             self.serve_clients(state, now, received, inputs);
+            // The replies of other leaders need not wait while this server applies its slots.
+            self.conns.flush_quietly();
             self.turn(state, now, inputs)?;
             self.follow_roster(state, now, inputs);
             self.stop_if_retired(state, now, inputs);
