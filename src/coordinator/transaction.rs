@@ -23,7 +23,8 @@ pub(crate) trait Transaction {
 
     fn identity(&self) -> RetryIdentity;
 
-    /// An upper bound for the size of a block that has only this transaction.
+    /// An upper bound for the size of a block that has only this transaction. A transaction
+    /// that takes more work than its size suggests counts as that much larger (Q6).
     fn block_bytes(&self) -> usize;
 
     /// The id, if the client chose it.

@@ -255,9 +255,11 @@ impl<'a> PartReader<'a> {
             for piece in copy.tail_within(&positions) {
                 overlay(bytes.to_mut(), positions.start, &piece.bytes.0, piece.start.position);
             }
-            while let Some(event) = JournalEvent::frame(&bytes[events.len()..]) {
-                events.extend_from_slice(event);
+            let mut end = before;
+            while let Some(event) = JournalEvent::frame(&bytes[end..]) {
+                end += event.len();
             }
+            events.extend_from_slice(&bytes[before..end]);
             stuck = if events.len() > before { 1 } else { stuck + 1 };
         }
         events

@@ -1,6 +1,5 @@
 //! The keeper does the work on a journal's files that may take long: writing, indexing, checking in
-//! the background, and repairing. Each call writes all waiting events, and then does one bounded
-//! step of each other kind of work.
+//! the background, and repairing. Each call does one bounded step of each kind of work.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::io;
@@ -30,6 +29,10 @@ use crate::wal::Disk;
 /// The backoff after running out of disk space.
 const BACKOFF: Duration = Duration::from_millis(250);
 
+/// The keeper reports its progress after writing this much, so that the server can tell a busy disk
+/// from one that hangs (J2).
+const STEP_BYTES: usize = 8 * 1024 * 1024;
+
 /// Consecutive pieces below this size are joined, so that they take one large write.
 const SMALL_PIECE_BYTES: usize = 128 * 1024;
 const JOINED_BYTES: usize = 1024 * 1024;
@@ -48,6 +51,8 @@ pub(super) enum KeeperJob {
     Check(ReadFailure),
     /// A query has arrived, so the newest files are worth loading.
     Warm,
+    /// A sampled query has read the journal at this position.
+    Sample(u64),
     /// A worker for the cold directory has finished the mover's job.
     Cold(ColdJobResult),
     /// Send this answer, which a worker has read from a cold file, to a peer.
@@ -159,6 +164,7 @@ impl<D: Disk + Clone> Keeper<D> {
         let runs = self.index.trusted(&self.files);
         let progress = JournalProgress {
             written: self.files.head().map_or(0, |head| head.position),
+            is_blocked: self.backoffs[WorkKind::Journal as usize].is_some(),
             synced: self.durable.position(),
             indexed: runs.last().map_or(0, |run| run.summary.end.position),
             missing_bytes: self.files.gaps().iter().map(|(start, end)| end.position - start).sum(),
@@ -236,7 +242,9 @@ impl<D: Disk + Clone> Keeper<D> {
             }
             KeeperJob::Check(ReadFailure::Event(position)) => _ = self.read_failures.insert(position),
             KeeperJob::Check(ReadFailure::Run(bad)) => self.index.discard_from(bad),
+            KeeperJob::Check(ReadFailure::TooLong) => {}
             KeeperJob::Warm => self.warming.note_query(),
+            KeeperJob::Sample(position) => self.warming.note_sample(position, self.files.sealed()),
             KeeperJob::Cold(outcome) => {
                 if let Some(mover) = &mut self.mover {
                     mover.outcome = Some(outcome);
@@ -266,7 +274,7 @@ impl<D: Disk + Clone> Keeper<D> {
         self.attempt(now, WorkKind::Journal, |keeper| {
             keeper.advance_census(now)?;
             keeper.write()?;
-            keeper.check(now)
+            Ok(keeper.check(now)? || !keeper.writes.is_empty())
         })?;
         self.handle_messages(now)?;
         // The mover must see the notice of a fetched file before it is reported (J9).
@@ -338,9 +346,15 @@ impl<D: Disk + Clone> Keeper<D> {
     }
 
     fn write(&mut self) -> io::Result<()> {
-        while let Some(next) = self.writes.front() {
+        let mut written = 0;
+        while written < STEP_BYTES
+            && let Some(next) = self.writes.front()
+        {
             match next {
-                QueuedWrite::Events(piece) => self.files.write(piece)?,
+                QueuedWrite::Events(piece) => {
+                    self.files.write(piece)?;
+                    written += piece.bytes.len();
+                }
                 QueuedWrite::Sync => self.durable.wanted = self.sync(u64::MAX)?,
             }
             self.writes.pop_front();

@@ -46,14 +46,12 @@ pub(super) struct Holders<'a> {
 }
 
 impl<'a> Holders<'a> {
-    /// `start` is the result of [`OrderedReader::start_of`] for the time of the stamp. `progress`
-    /// is called with the bytes read.
+    /// `start` is the result of [`OrderedReader::start_of`] for the time of the stamp.
     pub(super) fn find<D: Disk>(
         journal: &mut OrderedReader<'_, D>,
         table: &'a MetadataTable,
         pairs: Pairs<'_>,
         start: u64,
-        progress: &mut dyn FnMut(u64),
     ) -> Result<Holders<'a>, ReadFailure> {
         let hashes: Vec<u64> = pairs.values().map(pair_hash).collect();
         let mut former = BTreeSet::new();
@@ -63,7 +61,8 @@ impl<'a> Holders<'a> {
                 let event = journal.source.event(position)?;
                 former.extend(event.positions());
                 from = position + 1;
-                progress(event.bytes.len() as u64);
+                let bytes = event.bytes.len() as u64;
+                journal.spend(bytes)?;
             }
         }
         Ok(Holders { table, hashes, former })

@@ -232,10 +232,10 @@ impl<D: Disk> Journal<D> {
             let _ = self.jobs.send(KeeperJob::Warm);
         }
 
-        let reader = self.queues.for_cost(task.query.cost());
+        let cost = task.query.cost();
         let interest = Arc::new(());
-        let queued = QueuedTask { task, view: self.view.clone(), interest: Arc::downgrade(&interest) };
-        let is_queued = reader.offer(queued);
+        let queued = QueuedTask { task, cost, view: self.view.clone(), interest: Arc::downgrade(&interest) };
+        let is_queued = self.queues.for_cost(cost).offer(queued);
         if is_queued {
             self.awaited.insert(request, interest);
         }

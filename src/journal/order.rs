@@ -11,7 +11,7 @@
 //! A lock that waits for a dead shard stalls the settled time for hours. A reader therefore
 //! looks only a short time ahead, and after that only at the events that the index lists as late.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::recent_index::RecentIndex;
 use super::run::{self, FilterProbe, Neighbours, PageCache, SortedRun};
@@ -25,6 +25,12 @@ use crate::wal::Disk;
 
 /// The number of events that [`OrderedReader::precedes_import`] searches for a payment.
 const MAX_EVENTS_BEFORE_PAYMENT: usize = 10_000;
+
+/// One search of the index takes about as long as reading this many bytes.
+pub(super) const BYTES_PER_STEP: u64 = 16;
+
+/// Is told of a query's work, in bytes read. It may do other work meanwhile, or end the query.
+pub(super) type Meter<'a> = &'a mut dyn FnMut(u64) -> Result<(), ReadFailure>;
 
 /// Selects the events that a reader visits.
 #[derive(Clone, Copy)]
@@ -103,6 +109,7 @@ pub(super) struct OrderedReader<'a, D: Disk> {
     /// The last result of [`OrderedReader::start_of`].
     pub time_mark: TimeMark,
     cache: PageCache,
+    pub meter: Option<Meter<'a>>,
 }
 
 impl<'a, D: Disk> OrderedReader<'a, D> {
@@ -113,11 +120,17 @@ impl<'a, D: Disk> OrderedReader<'a, D> {
         head: u64,
         time_mark: TimeMark,
     ) -> Self {
-        OrderedReader { source, view, recent, head, time_mark, cache: PageCache::default() }
+        OrderedReader { source, view, recent, head, time_mark, cache: PageCache::default(), meter: None }
+    }
+
+    /// Reports work that takes as long as reading `bytes`. Every search of the index does so (Q3).
+    pub(super) fn spend(&mut self, bytes: u64) -> Result<(), ReadFailure> {
+        self.meter.as_mut().map_or(Ok(()), |meter| meter(bytes))
     }
 
     /// Returns the position of the first event with `topic` at or after `from`.
     pub(super) fn next(&mut self, topic: Topic, from: u64) -> Result<Option<u64>, ReadFailure> {
+        self.spend(BYTES_PER_STEP)?;
         let record = IndexRecord::new(topic, from);
         let mut found = None;
         let under = |neighbours: Neighbours| neighbours.at_or_above?.position_under(topic);
@@ -173,6 +186,7 @@ impl<'a, D: Disk> OrderedReader<'a, D> {
         high: IndexRecord,
         end: u64,
     ) -> Result<Option<u64>, ReadFailure> {
+        self.spend(BYTES_PER_STEP)?;
         let within =
             |neighbours: Neighbours| neighbours.below.filter(|last| *last >= low).map(IndexRecord::position);
         let mut found =
@@ -493,7 +507,7 @@ impl<'a, D: Disk> OrderedReader<'a, D> {
     /// Completes the entries that `builder` has kept, and puts them into the order of their page.
     fn finish(&mut self, builder: PageBuilder<'_>, settled: Stamp) -> Result<Page, ReadFailure> {
         let is_truncated = builder.is_truncated && builder.entries.len() < builder.selection.count;
-        let mut entries: Vec<Entry> = builder.entries.into_values().collect();
+        let mut entries = Vec::from(builder.entries);
         for entry in &mut entries {
             self.complete_from_hold(entry, builder.inheriting.contains(&entry.stamp))?;
             if let Some(original) = entry.reverses()
@@ -515,7 +529,8 @@ struct PageBuilder<'a> {
     /// The selection, whose range shrinks once the page is full.
     selection: Selection,
     filter: EventFilter<'a>,
-    entries: BTreeMap<Stamp, Entry>,
+    /// In the order of their stamps, which is nearly that in which they are offered.
+    entries: VecDeque<Entry>,
     /// The stamps of the entries that inherit texts from their `HOLD`.
     inheriting: BTreeSet<Stamp>,
     bytes: usize,
@@ -528,7 +543,7 @@ impl<'a> PageBuilder<'a> {
         PageBuilder {
             selection,
             filter,
-            entries: BTreeMap::new(),
+            entries: VecDeque::new(),
             inheriting: BTreeSet::new(),
             bytes: 0,
             is_truncated: false,
@@ -552,18 +567,28 @@ impl<'a> PageBuilder<'a> {
             self.inheriting.insert(event.stamp);
         }
         self.bytes += entry.bytes();
-        self.entries.insert(event.stamp, entry);
+        self.insert(entry);
         while self.entries.len() > count || self.entries.len() > 1 && self.bytes > Page::MAX_BYTES {
             self.is_truncated |= self.entries.len() <= count;
-            let dropped = if is_reversed { self.entries.pop_first() } else { self.entries.pop_last() };
-            self.bytes -= dropped?.1.bytes();
+            let dropped = if is_reversed { self.entries.pop_front() } else { self.entries.pop_back() };
+            self.bytes -= dropped?.bytes();
         }
         if self.is_truncated || self.entries.len() == count {
             self.selection = match is_reversed {
-                true => self.selection.from(*self.entries.first_key_value()?.0),
-                false => self.selection.to(*self.entries.last_key_value()?.0),
+                true => self.selection.from(self.entries.front()?.stamp),
+                false => self.selection.to(self.entries.back()?.stamp),
             };
         }
         Some(())
+    }
+
+    fn insert(&mut self, entry: Entry) {
+        if self.entries.back().is_none_or(|last| last.stamp < entry.stamp) {
+            return self.entries.push_back(entry);
+        }
+        match self.entries.binary_search_by_key(&entry.stamp, |other| other.stamp) {
+            Ok(same) => self.entries[same] = entry,
+            Err(place) => self.entries.insert(place, entry),
+        }
     }
 }

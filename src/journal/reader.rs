@@ -1,9 +1,10 @@
 //! Answers queries about the past from the journal, once the core has found a time up to which
 //! their accounts are settled (J4).
 //!
-//! A sum of balances in the distant past may take longer than any timeout. Cheaper queries
-//! therefore go first: before each answer, and during the *breaks* that a sum takes (Q3). The
-//! result of a long sum is cached for the retries that clients and coordinators send meanwhile.
+//! A sum of balances in the distant past may take longer than any timeout, and so may a search by
+//! two common pairs. Cheaper queries therefore go first: before each answer, and during the
+//! *breaks* that a long query takes (Q3). Its result is cached for the retries that clients and
+//! coordinators send meanwhile.
 //!
 //! A journal has [several readers](super::readers), each for some kinds of work.
 
@@ -18,11 +19,12 @@ use super::keeper::{JournalOutput, KeeperJob};
 use super::lookup::{self, KeyLookup, LookupResult};
 use super::metadata::Holders;
 use super::name_order::NameOrder;
-use super::order::{EntrySearch, EventFilter, OrderedReader, TimeMark};
+use super::order::{BYTES_PER_STEP, EntrySearch, EventFilter, OrderedReader, TimeMark};
 use super::ownership::Ownership;
 use super::recent_index::RecentIndex;
 use super::scans::Candidates;
 use super::view::{EventSource, JournalView, MAX_OPEN_FILES, OpenFiles, ReadFailure};
+use super::warming::QUERIES_PER_SAMPLE;
 use super::{MAX_QUEUED_EXCERPTS, MAX_QUEUED_TASKS, excerpt, scans};
 use crate::bank::command::{KeyFinding, LedgerEntry};
 use crate::bank::named::{Topic, index_hash, usage_index_hash};
@@ -44,22 +46,34 @@ const MAX_UNINDEXED_BYTES: u64 = 256 * 1024 * 1024;
 /// A lookup lists the latest of the requests that share a request key, up to this number.
 const MAX_SHARING_REQUESTS: usize = 20;
 
-/// The number of breaks that a sum takes for each file that it reads.
+/// The number of breaks that a long query takes for each file that it reads.
 const BREAKS_PER_FILE: u64 = 64;
+
+/// The pool passes on a query after this much work, which is several times that of a full page.
+const POOL_BYTES: u64 = 16 * 1024 * BYTES_PER_STEP;
 
 /// While queries wait, this many answers share a turn of the event loop and its messages. A loop
 /// that has other work, or a heartbeat, takes them sooner.
 const ANSWERS_PER_WAKE: usize = 16;
 
-/// The number of long sums whose results are kept for retries.
-const MAX_CACHED_SUMS: usize = 256;
+/// The number of long queries whose results are kept for retries.
+const MAX_CACHED_ANSWERS: usize = 256;
 
 /// A query, with the view of the journal in which it is answered.
 pub(super) struct QueuedTask<F> {
     pub task: JournalReadTask,
+    /// The cost of the query, or the highest one if it has been too long for the pool.
+    pub cost: QueryCost,
     pub view: Arc<JournalView<F>>,
     /// Alive as long as the client awaits the answer.
     pub interest: Weak<()>,
+}
+
+impl<F> QueuedTask<F> {
+    /// Returns a copy for another reader, which answers it in `view`.
+    pub(super) fn in_view(&self, view: Arc<JournalView<F>>) -> QueuedTask<F> {
+        QueuedTask { task: self.task.clone(), cost: self.cost, view, interest: self.interest.clone() }
+    }
 }
 
 /// The number of keys that are looked up in a row, and that number while a query waits.
@@ -117,8 +131,9 @@ pub struct JournalReader<D: Disk> {
     disk: D,
     shard: ShardId,
     inbox: ReaderInbox<D::File>,
-    /// Whether other readers share the inbox, which then gets nothing but queries.
-    is_pooled: bool,
+    /// For a member of the pool: the reader of long queries. The members share their inbox, which
+    /// gets nothing but queries.
+    long_queries: Option<ReaderQueues<D::File>>,
     /// The lookups that were taken from the inbox, newest last.
     lookups: Vec<KeyLookup<D::File>>,
     updates: Sender<JournalOutput<D::File>>,
@@ -132,15 +147,17 @@ pub struct JournalReader<D: Disk> {
     /// reader gets another view or has no work, because the keeper may have replaced them.
     open_files: Option<FilesOfView<D::File>>,
     max_open_files: usize,
+    /// The number of queries that have read the journal.
+    queries: u64,
     /// The number of answers for which the event loop has not been woken.
     unannounced: usize,
-    /// The number of bytes that a sum reads between two breaks.
+    /// The number of bytes that a query reads between two breaks.
     break_bytes: u64,
     pub(super) forwarder: Option<ColdForwarder<D::File>>,
     /// The queries that a break has taken from `tasks` without answering them, oldest first.
     postponed: VecDeque<QueuedTask<D::File>>,
-    /// The results of the last sums that took a break, each with its query and its stamp.
-    sums: VecDeque<(Arc<Query>, Stamp, Result<Reading, Unread>)>,
+    /// The results of the last queries that took a break, each with its query and its stamp.
+    long_answers: VecDeque<(Arc<Query>, Stamp, Result<Reading, Unread>)>,
 }
 
 impl<D: Disk + Clone> JournalReader<D> {
@@ -156,7 +173,7 @@ impl<D: Disk + Clone> JournalReader<D> {
             disk,
             shard,
             inbox,
-            is_pooled: false,
+            long_queries: None,
             lookups: Vec::new(),
             updates,
             jobs,
@@ -165,11 +182,12 @@ impl<D: Disk + Clone> JournalReader<D> {
             time_mark: TimeMark::default(),
             open_files: None,
             max_open_files: MAX_OPEN_FILES,
+            queries: 0,
             unannounced: 0,
             break_bytes: file_bytes / BREAKS_PER_FILE,
             forwarder: None,
             postponed: VecDeque::new(),
-            sums: VecDeque::new(),
+            long_answers: VecDeque::new(),
         }
     }
 
@@ -188,9 +206,18 @@ impl<D: Disk + Clone> JournalReader<D> {
 
     /// Like [`JournalReader::sibling`], for a reader that shares `inbox` with a pool of
     /// `size`, and the index of recent events with this one too.
-    pub(super) fn pool_member(&self, inbox: ReaderInbox<D::File>, size: usize) -> JournalReader<D> {
-        let max_open_files = POOL_FILES / size;
-        JournalReader { is_pooled: true, max_open_files, recent: self.recent.clone(), ..self.sibling(inbox) }
+    pub(super) fn pool_member(
+        &self,
+        inbox: ReaderInbox<D::File>,
+        size: usize,
+        long_queries: ReaderQueues<D::File>,
+    ) -> JournalReader<D> {
+        JournalReader {
+            long_queries: Some(long_queries),
+            max_open_files: POOL_FILES / size,
+            recent: self.recent.clone(),
+            ..self.sibling(inbox)
+        }
     }
 
     /// Whether a query, a lookup or a request for an excerpt waits.
@@ -226,7 +253,7 @@ impl<D: Disk + Clone> JournalReader<D> {
     }
 
     fn await_work(&mut self) {
-        if self.is_pooled {
+        if self.long_queries.is_some() {
             // A selection would wake the whole pool for each query.
             return self.postponed.extend(self.inbox.tasks.recv());
         }
@@ -256,8 +283,8 @@ impl<D: Disk + Clone> JournalReader<D> {
             return true;
         }
         let task = &queued.task;
-        let answer = self.cached_sum(task).or_else(|| {
-            self.take_break(task.query.cost(), wake);
+        let answer = self.cached_answer(task).or_else(|| {
+            self.take_break(queued.cost, wake);
             self.answer(queued, wake)
         });
         answer.is_none_or(|answer| self.send_answer(task, answer, wake))
@@ -332,29 +359,30 @@ impl<D: Disk + Clone> JournalReader<D> {
         wake();
     }
 
-    fn cached_sum(&self, task: &JournalReadTask) -> Option<Result<Reading, Unread>> {
-        let (.., answer) = self.sums.iter().find(|(query, at, _)| *at == task.at && *query == task.query)?;
+    fn cached_answer(&self, task: &JournalReadTask) -> Option<Result<Reading, Unread>> {
+        let (.., answer) =
+            self.long_answers.iter().find(|(query, at, _)| *at == task.at && *query == task.query)?;
         Some(answer.clone())
     }
 
     /// Answers the waiting queries that are cheaper than `cost` or have a cached answer. The others
-    /// are postponed, or refused as busy if too many are. Only lists and sums take breaks.
+    /// are postponed, or refused as busy if too many are.
     fn take_break(&mut self, cost: QueryCost, wake: &dyn Fn()) {
-        if cost <= QueryCost::Page {
+        if !self.takes_breaks(cost) {
             return;
         }
         for _ in 0..self.inbox.tasks.len() {
             let Ok(queued) = self.inbox.tasks.try_recv() else { break };
             let task = &queued.task;
-            if task.query.cost() == QueryCost::Page || self.cached_sum(task).is_some() {
+            if queued.cost == QueryCost::Page || self.cached_answer(task).is_some() {
                 self.serve(&queued, wake);
-            } else if self.count_postponed(task.query.cost()) < MAX_QUEUED_TASKS {
+            } else if self.count_postponed(queued.cost) < MAX_QUEUED_TASKS {
                 self.postponed.push_back(queued);
             } else {
                 self.send_answer(task, Err(Unread::Busy(self.shard)), wake);
             }
         }
-        let is_cheaper = |queued: &QueuedTask<D::File>| queued.task.query.cost() < cost;
+        let is_cheaper = |queued: &QueuedTask<D::File>| queued.cost < cost;
         if self.postponed.iter().any(is_cheaper) {
             let (cheaper, others) = std::mem::take(&mut self.postponed).into_iter().partition(is_cheaper);
             self.postponed = others;
@@ -364,8 +392,12 @@ impl<D: Disk + Clone> JournalReader<D> {
         }
     }
 
+    fn takes_breaks(&self, cost: QueryCost) -> bool {
+        cost > QueryCost::Page && self.long_queries.is_none()
+    }
+
     fn count_postponed(&self, cost: QueryCost) -> usize {
-        self.postponed.iter().filter(|queued| queued.task.query.cost() == cost).count()
+        self.postponed.iter().filter(|queued| queued.cost == cost).count()
     }
 
     /// Returns the positions of the accounts with the query's prefix, unless it needs a scan.
@@ -378,8 +410,18 @@ impl<D: Disk + Clone> JournalReader<D> {
         self.names.matches(&task.rows, prefix)
     }
 
-    /// Computes the answer to `task`. Returns `None` if the reader of the cold directory will
-    /// answer.
+    /// Counts a query, and now and then tells the keeper where one has read, so that it can load
+    /// the files that are read often.
+    fn sample(&mut self, last_read: Option<u64>) {
+        self.queries += 1;
+        if self.queries.is_multiple_of(QUERIES_PER_SAMPLE)
+            && let Some(position) = last_read
+        {
+            let _ = self.jobs.send(KeeperJob::Sample(position));
+        }
+    }
+
+    /// Computes the answer to `task`. Returns `None` if another reader will answer.
     fn answer(&mut self, queued: &QueuedTask<D::File>, wake: &dyn Fn()) -> Option<Result<Reading, Unread>> {
         let QueuedTask { task, view, .. } = queued;
         if let Some(selection) = task.query.selection()
@@ -412,27 +454,41 @@ impl<D: Disk + Clone> JournalReader<D> {
         let shard = self.shard;
         let mut since_break = 0;
         let mut is_long = false;
-        let mut progress = |bytes| {
+        let mut meter = |bytes| {
             since_break += bytes;
-            if since_break > self.break_bytes {
+            if self.long_queries.is_some() && since_break > POOL_BYTES {
+                return Err(ReadFailure::TooLong);
+            }
+            if since_break > self.break_bytes && self.takes_breaks(queued.cost) {
                 since_break = 0;
                 is_long = true;
-                self.take_break(task.query.cost(), wake);
+                self.take_break(queued.cost, wake);
                 self.announce(wake);
             }
+            Ok(())
         };
+        journal.meter = Some(&mut meter);
         let reading = covered.and_then(|()| match task.checked_stamp {
             Some(stamp) if journal.precedes_import(stamp)? => Ok(Err(Unread::Copied)),
-            _ => read(&mut journal, task, shard, candidates, &mut progress).map(Ok),
+            _ => read(&mut journal, task, shard, candidates).map(Ok),
         });
-        self.time_mark = journal.time_mark;
-        self.open_files = reading.is_ok().then(|| (view.clone(), std::mem::take(&mut journal.source.files)));
+        let time_mark = journal.time_mark;
+        let last_read = journal.source.last_read();
+        let files = std::mem::take(&mut journal.source.files);
         drop(journal);
+
+        self.sample(last_read);
+        self.time_mark = time_mark;
+        self.open_files = reading.is_ok().then(|| (view.clone(), files));
         let answer = match reading {
             Ok(Ok(Reading::Books(books))) if books.currencies.len() > Query::MAX_CURRENCIES => {
                 Err(Unread::TooManyCurrencies)
             }
             Ok(answer) => answer,
+            Err(ReadFailure::TooLong) if let Some(reader) = &self.long_queries => {
+                let long = QueuedTask { cost: QueryCost::Search, ..queued.in_view(view.clone()) };
+                return (!reader.offer(long)).then_some(Err(Unread::Busy(self.shard)));
+            }
             Err(failure) => {
                 if let Some(is_queued) =
                     self.forwarder.as_ref().and_then(|cold| cold.forward_task(&disk, failure, queued))
@@ -445,8 +501,8 @@ impl<D: Disk + Clone> JournalReader<D> {
             }
         };
         if is_long {
-            self.sums.truncate(MAX_CACHED_SUMS);
-            self.sums.push_front((task.query.clone(), task.at, answer.clone()));
+            self.long_answers.truncate(MAX_CACHED_ANSWERS);
+            self.long_answers.push_front((task.query.clone(), task.at, answer.clone()));
         }
         Some(answer)
     }
@@ -457,7 +513,6 @@ fn read<D: Disk>(
     task: &JournalReadTask,
     shard: ShardId,
     candidates: Candidates<'_>,
-    progress: &mut dyn FnMut(u64),
 ) -> Result<Reading, ReadFailure> {
     let at = task.at;
     let first_account_index = task.positions.first().copied().flatten();
@@ -492,9 +547,7 @@ fn read<D: Disk>(
                 balances: task.positions.iter().zip(accounts).map(balance).collect::<Result<_, _>>()?,
             })
         }
-        (Query::Books, _) => {
-            Reading::Books(scans::add_up(journal, task, shard, progress, candidates, |_| true)?)
-        }
+        (Query::Books, _) => Reading::Books(scans::add_up(journal, task, shard, candidates, |_| true)?),
         (Query::Accounts { first, .. }, _) => {
             let List { accounts, next, .. } = scans::accounts(
                 journal,
@@ -510,9 +563,7 @@ fn read<D: Disk>(
                 .map(|position| ListCursor { shard, position: position as u32 });
             Reading::Accounts { at, accounts, next }
         }
-        (Query::Search(subject, scope), _) => {
-            search(journal, task, shard, subject, scope, candidates, progress)?
-        }
+        (Query::Search(subject, scope), _) => search(journal, task, shard, subject, scope, candidates)?,
     })
 }
 
@@ -523,7 +574,6 @@ fn search<D: Disk>(
     subject: &Subject,
     scope: &Scope,
     candidates: Candidates<'_>,
-    progress: &mut dyn FnMut(u64),
 ) -> Result<Reading, ReadFailure> {
     Ok(match subject {
         Subject::Accounts { cursor, count } => {
@@ -533,7 +583,7 @@ fn search<D: Disk>(
             let mut candidates = candidates;
             if !cursor.pairs.is_empty() && !candidates.are_few() {
                 let start = journal.start_of(task.at.nanos())?;
-                holders = Holders::find(journal, &task.metadata, cursor.pairs.pairs(), start, progress)?;
+                holders = Holders::find(journal, &task.metadata, cursor.pairs.pairs(), start)?;
                 candidates = Candidates::Holders(&holders);
             }
             Reading::List(scans::accounts(journal, task, shard, first, *count, candidates, selects)?)
@@ -542,13 +592,11 @@ fn search<D: Disk>(
             Reading::List(scans::holds(journal, task, shard, cursor.next.item.unwrap_or(0), *count, scope)?)
         }
         Subject::Books(filter) => {
-            Reading::Books(scans::add_up(journal, task, shard, progress, candidates, |name| {
-                filter.selects(name)
-            })?)
+            Reading::Books(scans::add_up(journal, task, shard, candidates, |name| filter.selects(name))?)
         }
         Subject::Sum(filter) => {
             let selects = |name: &Account| filter.selects(name) && !name.is_world() && scope.covers(name);
-            Reading::Books(scans::add_up(journal, task, shard, progress, candidates, selects)?)
+            Reading::Books(scans::add_up(journal, task, shard, candidates, selects)?)
         }
         Subject::Entries { reference, pairs, selection } => {
             let search = EntrySearch::new(reference, pairs.pairs(), scope);

@@ -3,8 +3,9 @@
 //! * `keys` looks up old idempotency keys (J3) and the entries that captures and refunds need. It
 //!   also serves the child of a split. No payment thus waits behind a report (Q10).
 //! * `pages` is a pool for statements, searches and other queries that the index finds. It keeps
-//!   several reads of the disk under way.
-//! * `books` answers lists and sums. These take at most one core, and delay no statement (Q3).
+//!   several reads of the disk under way, and passes on a query that turns out to be long.
+//! * `books` answers those, and lists and sums. They take at most one core, and delay no statement
+//!   (Q3).
 
 use crossbeam::channel::Sender;
 
@@ -32,7 +33,7 @@ impl<F> QueryQueues<F> {
     pub(super) fn for_cost(&self, cost: QueryCost) -> &ReaderQueues<F> {
         match cost {
             QueryCost::Lookup => &self.keys,
-            QueryCost::Page => &self.pages,
+            QueryCost::Page | QueryCost::Search => &self.pages,
             QueryCost::List | QueryCost::Reservations | QueryCost::Sum => &self.books,
         }
     }
@@ -58,7 +59,8 @@ impl<D: Disk + Clone> JournalReaders<D> {
             file_bytes,
         );
         let size = shard.limits().page_readers;
-        let pages = (0..size).map(|_| books.pool_member(of_pages.clone(), size)).collect();
+        let pages =
+            (0..size).map(|_| books.pool_member(of_pages.clone(), size, queues.books.clone())).collect();
         (JournalReaders { keys: books.sibling(of_keys), pages, books }, queues)
     }
 

@@ -59,13 +59,11 @@ impl<'a> Candidates<'a> {
 ///
 /// It adds up the current balances, and undoes the events after that stamp. If reading these events
 /// would take longer, it looks up each past balance instead. No running totals are stored, because
-/// they would not prove that the balances add up. `progress` is called with the work done, in bytes
-/// read.
+/// they would not prove that the balances add up.
 pub(super) fn add_up<D: Disk>(
     journal: &mut OrderedReader<'_, D>,
     task: &JournalReadTask,
     shard: ShardId,
-    progress: &mut dyn FnMut(u64),
     candidates: Candidates<'_>,
     selects: impl Fn(&Account) -> bool,
 ) -> Result<Books, ReadFailure> {
@@ -92,7 +90,7 @@ pub(super) fn add_up<D: Disk>(
     if selected().nth(max_lookups).is_none() {
         for (row, account) in selected() {
             add(account, journal.balance_since(owned.balance_start_time(&row.name), account, at, start)?);
-            progress(BYTES_PER_BALANCE);
+            journal.spend(BYTES_PER_BALANCE)?;
         }
     } else {
         // The later changes, by the position of the account.
@@ -103,12 +101,13 @@ pub(super) fn add_up<D: Disk>(
             for line in event.lines().filter(|_| event.stamp > at) {
                 *later.entry(line.position).or_default() += line.change;
             }
-            position += event.bytes.len() as u64;
-            progress(event.bytes.len() as u64);
+            let bytes = event.bytes.len() as u64;
+            position += bytes;
+            journal.spend(bytes)?;
         }
         for (row, account) in selected() {
             add(account, row.balance - later.get(&account).unwrap_or(&0));
-            progress(BYTES_PER_ROW);
+            journal.spend(BYTES_PER_ROW)?;
         }
     }
     sums.retain(|_, (totals, has_account)| *has_account || *totals != Totals::default());

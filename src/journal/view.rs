@@ -72,6 +72,8 @@ pub(super) enum ReadFailure {
     /// The event at this position.
     Event(u64),
     Run(DamagedRun),
+    /// Nothing is damaged, but the query has used up its time with this reader.
+    TooLong,
 }
 
 impl From<DamagedRun> for ReadFailure {
@@ -119,6 +121,11 @@ impl<'a, D: Disk> EventSource<'a, D> {
             .and_then(|length| self.bytes(position, length))
             .and_then(JournalEvent::decode)
             .ok_or(ReadFailure::Event(position))
+    }
+
+    /// The position of the last read from a file, if there was one.
+    pub(super) fn last_read(&self) -> Option<u64> {
+        (!self.window.is_empty()).then_some(self.window_at)
     }
 
     /// Returns the position of the event that ends at `end`.

@@ -1,7 +1,7 @@
 //! Cost classes of history queries. When queries compete for a shard's journal reader, their class
 //! decides the order (Q3). A gateway charges a query for the size of its answer (Q4).
 
-use crate::ledger::{Page, Query, Reading, Subject};
+use crate::ledger::{Page, Query, Reading, Scope, Subject};
 
 /// The size of an entry with one transfer and a short memo.
 const USUAL_ENTRY_BYTES: usize = 256;
@@ -19,11 +19,19 @@ pub(crate) enum QueryCost {
     Reservations,
     /// The history of all accounts.
     Sum,
+    /// Any part of the index, because the query rejects some of the events that it finds there.
+    Search,
 }
 
 impl QueryCost {
-    pub(crate) const ALL: [QueryCost; 5] =
-        [QueryCost::Lookup, QueryCost::Page, QueryCost::List, QueryCost::Reservations, QueryCost::Sum];
+    pub(crate) const ALL: [QueryCost; 6] = [
+        QueryCost::Lookup,
+        QueryCost::Page,
+        QueryCost::List,
+        QueryCost::Reservations,
+        QueryCost::Sum,
+        QueryCost::Search,
+    ];
 }
 
 impl Query {
@@ -35,6 +43,10 @@ impl Query {
                 QueryCost::Reservations
             }
             Query::Lookup { .. } | Query::Search(Subject::Original(_), _) => QueryCost::Lookup,
+            Query::Search(Subject::Entries { reference, pairs, .. }, scope) => {
+                let terms = usize::from(!reference.is_empty()) + pairs.pairs().iter().count();
+                if terms == 1 && *scope == Scope::default() { QueryCost::Page } else { QueryCost::Search }
+            }
             _ => QueryCost::Page,
         }
     }

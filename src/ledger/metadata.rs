@@ -168,15 +168,36 @@ impl<'a> Pairs<'a> {
 
     /// Returns the metadata of an account that has these pairs, after `edit`.
     pub(crate) fn edited(self, edit: Pairs<'_>) -> Metadata {
-        let mut pairs: BTreeMap<_, _> = self.iter().collect();
-        pairs.extend(edit.iter());
-        Metadata::encode(pairs.into_iter().filter(|(_, value)| value.is_some()))
+        let mut pairs = Vec::with_capacity(Metadata::MAX_PAIRS);
+        let mut own = self.iter().peekable();
+        for (name, value) in edit.iter() {
+            pairs.extend(std::iter::from_fn(|| own.next_if(|old| old.0 < name)));
+            own.next_if(|old| old.0 == name);
+            pairs.extend(value.map(|value| (name, Some(value))));
+        }
+        Metadata::encode(pairs.into_iter().chain(own))
     }
 
     /// Returns the pairs that an account loses by `edit`.
     pub(crate) fn lost_by(self, edit: Pairs<'_>) -> impl Iterator<Item = (&'a [u8], &'a [u8])> {
-        self.values()
-            .filter(move |(name, value)| edit.iter().any(|new| new.0 == *name && new.1 != Some(value)))
+        self.beside(edit).filter_map(|(pair, new)| (new? != Some(pair.1)).then_some(pair))
+    }
+
+    /// Returns the pairs that `other` lacks.
+    pub(crate) fn missing_from(self, other: Pairs<'_>) -> impl Iterator<Item = (&'a [u8], &'a [u8])> {
+        self.beside(other).filter_map(|(pair, theirs)| (theirs != Some(Some(pair.1))).then_some(pair))
+    }
+
+    /// Returns each pair that has a value, with what `other` has under its name.
+    fn beside<'b>(
+        self,
+        other: Pairs<'b>,
+    ) -> impl Iterator<Item = ((&'a [u8], &'a [u8]), Option<Option<&'b [u8]>>)> {
+        let mut others = other.iter().peekable();
+        self.values().map(move |pair| {
+            while others.next_if(|(name, _)| *name < pair.0).is_some() {}
+            (pair, others.next_if(|(name, _)| *name == pair.0).map(|(_, value)| value))
+        })
     }
 
     /// Whether the bytes are those of metadata within all limits.
@@ -370,6 +391,7 @@ mod tests {
             let lost = Vec::from_iter(before.pairs().lost_by(changes.pairs()));
             let is_kept = |pair: &(&[u8], &[u8])| after.pairs().values().any(|other| other == *pair);
             prop_assert_eq!(after.pairs().includes(before.pairs()), lost.is_empty());
+            prop_assert_eq!(&lost, &Vec::from_iter(before.pairs().missing_from(after.pairs())));
             prop_assert_eq!(lost, Vec::from_iter(before.pairs().values().filter(|pair| !is_kept(pair))));
             prop_assert_eq!(serde_json::from_str::<Metadata>(&changes.to_string()).ok(), Some(changes));
         }

@@ -83,6 +83,10 @@ impl Replica {
             // P2: in each ballot, slot n+1 is accepted only after slot n. Slots up to the position
             // are duplicates.
             if slot == self.position.next() {
+                if self.is_paused {
+                    out.events.push(Event::Paused);
+                    break;
+                }
                 if !self.fits(&value, out) {
                     // Treated as lost: the leader sends it again when there is space.
                     out.events.push(Event::NoSpace { what: "a proposal" });

@@ -89,6 +89,12 @@ impl Replica {
         }
     }
 
+    /// Makes the replica drop the values of other servers as if they had been lost, while its disk
+    /// has space but is behind with other work. A leader's window then slows the cluster down.
+    pub(crate) fn set_paused(&mut self, is_paused: bool) {
+        self.is_paused = is_paused;
+    }
+
     /// Whether it is time to ask a full disk for space again.
     pub(crate) fn asks_for_space(&self, now: Time) -> bool {
         self.full_disk.as_ref().is_some_and(|disk| disk.ask_at <= now)

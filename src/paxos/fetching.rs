@@ -26,6 +26,9 @@ impl Replica {
         if self.is_leader() || !matches!(self.role, Role::Candidate { .. }) && !self.needs_entries() {
             return;
         }
+        if self.is_paused {
+            return out.events.push(Event::Paused);
+        }
 
         let before = self.decided;
         let mut slot = m.first;

@@ -117,6 +117,8 @@ pub enum Event {
     NoSpace {
         what: &'static str,
     },
+    /// Values were dropped, because the disk is behind with other work.
+    Paused,
     /// A message was ignored, because it does not fit the current state of this server.
     Ignored {
         from: NodeId,

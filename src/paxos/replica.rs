@@ -94,6 +94,8 @@ pub struct Replica {
     save_due: Option<Time>,
     /// Set while the disk is full.
     pub(super) full_disk: Option<FullDisk>,
+    /// See [`Replica::set_paused`].
+    pub(super) is_paused: bool,
     pub(super) membership: Membership,
     pub(super) epochs: Epochs,
     /// It only delays repeated requests, which has no effect where timeouts are zero, as in the
@@ -160,6 +162,7 @@ impl Replica {
             saved: decided,
             save_due: None,
             full_disk: None,
+            is_paused: false,
             membership: Membership::default(),
             learner_fetch: Incidental::default(),
             repair: None,

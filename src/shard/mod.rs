@@ -394,7 +394,8 @@ impl Shard {
             }
             Input::FreeSpace(bytes) => {
                 self.commit_list.note_space_reserved();
-                let free = self.services.journal.0.limit_free_space(bytes, &self.settings.limits);
+                let free = self.services.journal.0.limit_free_space(now, bytes, &self.settings);
+                self.replica.set_paused(self.awaits_journal());
                 self.replica.set_free_space(now, free, &mut out.paxos);
             }
             Input::Snapshot(info) => self.on_snapshot(now, info, out),
@@ -822,6 +823,9 @@ impl Shard {
 
     /// Whether waiting requests could be proposed at once.
     fn may_propose(&self) -> bool {
-        self.replica.can_propose() && self.next_request().is_some()
+        self.replica.can_propose()
+            && self.next_request().is_some()
+            && !self.requests.has_full_turn_open()
+            && !self.awaits_journal()
     }
 }

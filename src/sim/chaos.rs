@@ -5,7 +5,6 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::base::config::Limits;
 use crate::base::types::{AccountId, NodeId, Reason, ShardId, Time, Transfer, TxnId, Value};
 use crate::coordinator::{Detail, Op, Outcome, WriteOutcome};
 use crate::sim::checks::bounds;
@@ -588,11 +587,6 @@ impl Simulation {
             let outcomes = self.submit_and_wait(client, Op::Transfer(transfer));
             if self.world.coverage.count(Seen::Crashed) > crashes {
                 // A fault that was armed earlier struck after all.
-                return;
-            }
-            let is_tiny = self.world.options.limits.unwritten_bytes < Limits::default().unwritten_bytes;
-            if is_tiny && outcomes == [Outcome::Write(WriteOutcome::Aborted(Reason::StorageFull))] {
-                // The events of a single slot may exceed such a limit until they are written (J2).
                 return;
             }
             if outcomes == [Outcome::Write(WriteOutcome::Aborted(Reason::NoSession))] {

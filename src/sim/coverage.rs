@@ -234,7 +234,7 @@ situations! {
     JournalTorn "a power failure lost or tore unsynced events (J2)",
     KeeperFailed "a failed write or sync of a journal or an index stopped a server",
     JournalBlocked "a journal or an index waited for space",
-    RefusedForUnwrittenEvents "a leader refused new work because too many events waited for their file",
+    PausedForJournal "a server took no new slots, because too many events waited for their file",
     JournalGap "a snapshot from another server left a gap in a journal (J2)",
     JournalFetched "a server fetched a part of its journal (J2)",
     RepairedBytes "a server replaced a file of its journal that had wrong bytes (J1)",

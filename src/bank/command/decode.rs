@@ -84,6 +84,8 @@ pub struct ValueStats {
     pub posts: usize,
     /// The number of transactions of named accounts.
     pub entries: usize,
+    /// Their work beyond that for their bytes, in bytes of plain transfers (Q6).
+    pub extra_work: usize,
     /// Whether the leader has to write the wall time into some block.
     pub needs_wall_time: bool,
 }
@@ -94,13 +96,14 @@ pub fn check(value: &[u8]) -> Result<ValueStats, ValueError> {
     for block in blocks(value) {
         let block = block.as_ref().map_err(|error| ValueError::Block(stats.blocks + 1, *error))?;
         stats.blocks += 1;
-        if matches!(block, Command::Ledger(block) if !block.is_valid()) {
-            return Err(ValueError::Block(stats.blocks, MalformedBlock::Fields(LEDGER)));
+        if let Command::Ledger(block) = block {
+            let malformed = ValueError::Block(stats.blocks, MalformedBlock::Fields(LEDGER));
+            stats.extra_work += block.check().ok_or(malformed)?;
+            stats.entries += block.range.count as usize;
         }
         if matches!(block, Command::Guards(block) if !block.is_valid()) {
             return Err(ValueError::Block(stats.blocks, MalformedBlock::Fields(GUARDS)));
         }
-        stats.entries += if let Command::Ledger(block) = block { block.range.count as usize } else { 0 };
         stats.needs_wall_time |=
             matches!(block, Command::Ledger(_) | Command::WallTime(_) | Command::Split { .. });
         stats.sequences += block.work();

@@ -248,6 +248,11 @@ impl Ledger {
         }
     }
 
+    /// Returns the number of reservations that [`Ledger::end_overdue`] would end.
+    pub(crate) fn count_overdue(&self, wall: u64) -> usize {
+        self.reservations.deadlines().take(MAX_ENDED).take_while(|until| *until <= wall).count()
+    }
+
     /// Ends the reservation under a request's key if it is overdue. [`Ledger::end_overdue`] may
     /// have left it for a later block.
     pub(in crate::bank) fn end_if_overdue(

@@ -55,14 +55,16 @@ impl Anchor {
     /// Advances over the intact events at the start of `bytes`, and stops at the first anchor whose
     /// position is at least `limit`.
     #[must_use]
-    pub fn follow(mut self, mut bytes: &[u8], limit: u64) -> Anchor {
-        while self.position < limit
-            && let Some(event) = JournalEvent::frame(bytes)
-        {
-            self = self.after(event);
+    pub fn follow(self, mut bytes: &[u8], limit: u64) -> Anchor {
+        let mut position = self.position;
+        let events = std::iter::from_fn(|| {
+            let event = if position < limit { JournalEvent::frame(bytes)? } else { return None };
             bytes = &bytes[event.len()..];
-        }
-        self
+            position += event.len() as u64;
+            Some(event)
+        });
+        let hash = sha256::chain(self.hash, events);
+        Anchor { position, hash }
     }
 }
 

@@ -29,7 +29,7 @@ fn key_message<'a>(account: &'a [u8], key: &'a [u8]) -> [&'a [u8]; 3] {
 }
 
 /// Hashes a key together with the name of its account.
-pub(super) fn hash_key(account: &[u8], key: &[u8]) -> u128 {
+pub(crate) fn hash_key(account: &[u8], key: &[u8]) -> u128 {
     sha256::truncate(sha256::of(&key_message(account, key)))
 }
 
@@ -45,7 +45,7 @@ pub(super) fn hash_keys<'a>(
 
 /// Returns the part of a key's hash that an event records, and by which the journal's index finds
 /// the event.
-pub(super) fn short_hash(key: u128) -> u64 {
+pub(crate) fn short_hash(key: u128) -> u64 {
     (key >> u64::BITS) as u64
 }
 

@@ -101,11 +101,10 @@ impl MetadataTable {
         }
 
         let before = old.as_ref().map(MetadataRecord::pairs).unwrap_or_default();
-        let lacks = |pairs: Pairs<'_>, pair| pairs.values().all(|other| other != pair);
-        for lost in before.values().filter(|pair| lacks(record.pairs(), *pair)) {
+        for lost in before.missing_from(record.pairs()) {
             self.holders.remove_cow(&(pair_hash(lost), position));
         }
-        for gained in record.pairs().values().filter(|pair| lacks(before, *pair)) {
+        for gained in record.pairs().missing_from(before) {
             self.holders.insert_cow((pair_hash(gained), position));
         }
     }

@@ -58,7 +58,7 @@ pub use events::{Anchor, EventBuffer, EventDetails, EventLine, JournalEvent};
 pub(crate) use index_records::{IndexRecord, LATE_NANOS, Topic};
 pub(super) use keys::KeyUseRecord;
 pub use keys::index_hash;
-pub(crate) use keys::index_hashes;
+pub(crate) use keys::{hash_key, index_hashes, short_hash};
 pub(super) use look_ahead::ResolvedEntry;
 pub(crate) use lost::LostSideError;
 pub(crate) use metadata::{MetadataRecord, MetadataTable, pair_hash};

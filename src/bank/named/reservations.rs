@@ -145,6 +145,11 @@ impl NamedReservationTable {
         self.deadlines.first().copied()
     }
 
+    /// Like [`NamedReservationTable::first_deadline`], for all deadlines in their order.
+    pub(super) fn deadlines(&self) -> impl Iterator<Item = u64> {
+        self.deadlines.iter().map(|(until, _)| *until)
+    }
+
     pub(super) fn insert(&mut self, reservation: NamedReservation) {
         if !reservation.is_posting {
             self.deadlines.insert((reservation.until, reservation.key));

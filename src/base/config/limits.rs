@@ -10,6 +10,9 @@ pub const VALUE_BYTES: usize = 256 * 1024;
 /// Number of slots that a leader keeps in flight above its decided one. It also bounds the votes in
 /// a promise.
 pub(crate) const WINDOW_SLOTS: u64 = 64;
+/// Work that a leader keeps in flight above its decided slot, in bytes of plain transfers. One turn
+/// may have to apply all of it (Q6).
+pub(crate) const TURN_WORK: usize = 8 * 1024 * 1024;
 /// Upper bound of the bytes that a vote takes in a message in addition to its value.
 pub(crate) const VOTE_BYTES: usize = 256;
 /// Size of the largest frame between servers: a promise with the votes of two full windows, plus
@@ -89,8 +92,9 @@ const MAX_DEFAULT_READERS: usize = 16;
 pub(crate) const MAX_READERS: u16 = 64;
 /// The journal files that these threads keep open, in all.
 pub(crate) const POOL_FILES: usize = MAX_READERS as usize;
-/// The bytes of the newest journal files that a leader loads into the page cache, if the machine's
-/// memory is unknown. Otherwise it is an eighth of that memory, up to [`MAX_CACHED_JOURNAL_BYTES`].
+/// The bytes of the newest journal files that a leader loads into the page cache, if the size
+/// of its memory is unknown. Otherwise it is an eighth of that memory, up to
+/// [`MAX_CACHED_JOURNAL_BYTES`].
 const CACHED_JOURNAL_BYTES: u64 = 1 << 30;
 const MAX_CACHED_JOURNAL_BYTES: u64 = 4 << 30;
 /// The largest `max_clock_offset_ms`.
@@ -113,7 +117,7 @@ pub const PIECE_BYTES: u32 = 256 * 1024;
 /// Each file of the journal holds the events that begin within one range of positions of this size.
 pub(crate) const JOURNAL_FILE_BYTES: u64 = 8 * 1024 * 1024;
 /// Bytes of confirmed events that may wait to be written to the journal. Above this limit, a server
-/// reports that its disk is too full for new work.
+/// takes no new slots (J2).
 pub(crate) const UNWRITTEN_BYTES: u64 = 64 * 1024 * 1024;
 
 /// The limits that a server runs with. Most of them only change how work is divided.

@@ -90,14 +90,15 @@ impl Driver {
                 }
                 kind => matches!(kind, TaskKind::OpenFor { .. }),
             };
-            if alone
-                || frame.blocks.len() + frame.fence_answer_bytes + self.task_bytes(kind)
-                    > self.limits.frame_bytes
-            {
+            let charged = frame.task_bytes.max(frame.blocks.len()) + frame.fence_answer_bytes;
+            if alone || charged + self.task_bytes(kind) > self.limits.frame_bytes {
                 self.send_frame(now, index, leader, std::mem::take(&mut frame), out);
             }
             frame.counts.push(self.put_blocks(&self.links[index], kind, &mut frame.blocks));
             frame.tasks.push(id);
+            if let TaskKind::Commit(Request::Prepare(_) | Request::PrepareAndDecide(_)) = kind {
+                frame.task_bytes += self.task_bytes(kind);
+            }
             if let TaskKind::Commit(request) = kind {
                 self.machine.on_sent(now, self.links[index].shard, request);
             }
@@ -253,6 +254,8 @@ impl Driver {
 struct SubmitFrame {
     blocks: Vec<u8>,
     tasks: SmallVec<TaskId, 4>,
+    /// The size for which the transactions count, which includes their work (Q6).
+    task_bytes: usize,
     /// The number of blocks of each task.
     counts: Vec<BlockCount>,
     /// The number of low-water marks, which precede the blocks of the tasks.

@@ -30,7 +30,7 @@ const SHORT_ANSWER_BYTES: usize = CLIENT_BUFFER_BYTES / 2 / MAX_WINDOW;
 fn narrowest_window(cost: QueryCost) -> usize {
     match cost {
         QueryCost::Lookup => 16,
-        QueryCost::Page => 12,
+        QueryCost::Page | QueryCost::Search => 12,
         QueryCost::List | QueryCost::Reservations => 3,
         QueryCost::Sum => 6,
     }

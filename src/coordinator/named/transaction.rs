@@ -37,8 +37,8 @@ pub(crate) struct NamedTxn {
     /// The number of cuts (splits) in the map by which the transaction was routed. This identifies
     /// the map, because a coordinator's map only grows.
     known_cuts: u16,
-    /// An upper bound for the size of the transaction's block. It is stored because later steps
-    /// need it often, when the request is not in the CPU cache any more.
+    /// See [`Transaction::block_bytes`]. It is stored because later steps need it often, when the
+    /// request is not in the CPU cache any more.
     block_bytes: usize,
     /// Whether the transaction may use the reserved space of a full log. Only a *restriction* may:
     /// a request that freezes an account or changes its limit.
@@ -117,7 +117,8 @@ impl NamedTxn {
         let needs_level = matches!(entry.kind, Kind::Hold { .. }) && !entry.is_replayed
             || entry.kind == Kind::Cancel && entry.refusal().is_some();
         NamedTxn {
-            block_bytes: command::ledger_bytes(participants.len(), entry.bytes.len() + user.len()),
+            block_bytes: command::ledger_bytes(participants.len(), entry.bytes.len() + user.len())
+                + entry.extra_work(),
             stage: RefusalStage::Attempt,
             foregone_decline: request.lacks_hold().then(|| Cause::NotReserved.into()),
             needs_level,

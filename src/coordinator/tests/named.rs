@@ -181,3 +181,17 @@ fn a_huge_transfer_gets_locks_only_after_a_dry_run() {
 fn noted_result(results: Vec<(u8, Option<VoteNote>)>) -> BlockResult {
     BlockResult::Noted(results.into_iter().collect())
 }
+
+#[test]
+fn small_edits_fill_a_request_by_their_work() {
+    let edit = ledger::Request::edit_metadata(&account_in(1)).metadata("a", "b");
+    let inputs = (0..500).map(|tag| Input::Submit { tag, op: Op::ledger(edit.clone()) });
+    let mut entries = 0;
+    for (_, request) in World::client().turn(inputs).send {
+        let ShardRequest::Submit { blocks, .. } = request else { continue };
+        let size = command::check(&blocks.0).expect("valid blocks");
+        assert!(blocks.len() + size.extra_work <= Limits::default().frame_bytes, "Q6: {size:?}");
+        entries += size.entries;
+    }
+    assert_eq!(entries, 500);
+}

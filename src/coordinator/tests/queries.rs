@@ -221,7 +221,7 @@ fn a_page_of_accounts_needs_only_its_shard_in_a_bank_without_added_clusters() {
 }
 
 #[test]
-fn sums_leave_places_for_a_statement() {
+fn sums_and_searches_leave_places_for_a_statement() {
     let mut world = World::client();
     // Returns the costs of the reads that reach S1. The shards answer only with their times.
     let mut send = |inputs: Vec<Input>| {
@@ -248,8 +248,13 @@ fn sums_leave_places_for_a_statement() {
     };
     let submit = |tag, query| Input::Submit { tag, op: Op::Query(Arc::new(query)) };
     assert!(send((0..48).map(|tag| submit(tag, Query::Books)).collect()).contains(&QueryCost::Sum));
+
+    let pairs = crate::ledger::Metadata::default().with("a", "1").with("b", "2");
+    let search = Subject::Entries { reference: String::new(), pairs, selection: Selection::ALL };
+    assert!(!send((48..96).map(|tag| submit(tag, search.clone().into())).collect()).is_empty());
+
     let statement = Query::Statement { account: account_in(1), selection: Selection::ALL };
-    assert_eq!(send(vec![submit(48, statement)]), [QueryCost::Page], "Q3");
+    assert_eq!(send(vec![submit(96, statement)]), [QueryCost::Page], "Q3");
 }
 
 /// Submits 20 statements, and returns the numbers of the requests that reach the shard's reader.

@@ -97,11 +97,10 @@ impl<F> ColdForwarder<F> {
         &self,
         disk: &impl Disk,
         failure: ReadFailure,
-        QueuedTask { task, view, interest }: &QueuedTask<F>,
+        queued: &QueuedTask<F>,
     ) -> Option<bool> {
-        let view = self.view(disk, view, failure)?;
-        let queued = QueuedTask { task: task.clone(), view, interest: interest.clone() };
-        Some(self.queues.offer(queued))
+        let view = self.view(disk, &queued.view, failure)?;
+        Some(self.queues.offer(queued.in_view(view)))
     }
 
     /// Like [`ColdForwarder::forward_task`], for the request of a child shard.

@@ -10,6 +10,7 @@ mod metadata;
 mod reading;
 mod removals;
 mod searches;
+mod work;
 mod writing;
 
 use std::collections::BTreeMap;

@@ -137,6 +137,9 @@ fn start_cold<D: SharedDisk>(workers: ColdWorkers<D>, waker: Arc<Waker>) -> io::
 /// Waits for the threads, because they use the directory, which may be opened again at once.
 impl<D: SharedDisk> Drop for JournalThreads<D> {
     fn drop(&mut self) {
+        // These can pass queries to other readers, which therefore end only after them.
+        self.idle_pool.clear();
+
         let mut has_panicked = false;
         for thread in self.threads.drain(..) {
             has_panicked |= thread.join().is_err();

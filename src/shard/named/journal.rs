@@ -74,6 +74,8 @@ pub(crate) struct ListedEvents {
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub struct JournalProgress {
     pub written: u64,
+    /// Further events cannot be written for now, usually for lack of space.
+    pub is_blocked: bool,
     /// A majority of the cluster, including this server, has synced its files up to this position.
     pub synced: u64,
     /// The index has every idempotency key before this position.
@@ -240,6 +242,10 @@ pub(crate) struct JournalState {
     /// The index records of the slots whose events have not been handed to the keeper.
     listed: VecDeque<(Slot, ListedEvents)>,
     progress: JournalProgress,
+    /// The written position when the keeper was last seen to advance or to keep up, and that time.
+    advanced: (u64, Time),
+    /// Whether the keeper is blocked, or has not advanced for so long that it may hang.
+    is_stuck: bool,
     work: JournalWork,
     /// See [`ExcerptRequest::bookmark`].
     pub bookmark: Arc<AtomicU64>,
@@ -381,14 +387,30 @@ impl JournalState {
         work
     }
 
-    /// Limits the free space that the log reports while too many events wait to be written to
-    /// files. Nothing else would keep these events from filling the memory. The log's reserve still
+    /// Whether too many events wait for a keeper that is writing them.
+    pub(crate) fn is_catching_up(&self, limits: &Limits) -> bool {
+        self.tail.handed_bytes > limits.unwritten_bytes && !self.is_stuck
+    }
+
+    /// Limits the free space that the log reports while too many events wait for a keeper that is
+    /// stuck. Nothing else would keep these events from filling the memory. The log's reserve still
     /// accepts outcomes. The reserve is offered again in each turn, so at twice the limit only its
     /// part for promises is left.
-    pub(crate) fn limit_free_space(&self, free: Option<u64>, limits: &Limits) -> Option<u64> {
-        let Limits { unwritten_bytes, reserve_bytes, .. } = *limits;
+    pub(crate) fn limit_free_space(
+        &mut self,
+        now: Time,
+        free: Option<u64>,
+        settings: &CoreSettings,
+    ) -> Option<u64> {
+        let Limits { unwritten_bytes, reserve_bytes, .. } = settings.limits;
+        let JournalProgress { written, is_blocked, .. } = self.progress;
+        if written != self.advanced.0 || self.tail.handed_bytes <= unwritten_bytes {
+            self.advanced = (written, now);
+        }
+        self.is_stuck = is_blocked || now.since(self.advanced.1) > settings.timeouts.unreachable();
+
         let most = match self.tail.handed_bytes {
-            waiting if waiting <= unwritten_bytes => return free,
+            waiting if waiting <= unwritten_bytes || !self.is_stuck => return free,
             waiting if waiting <= 2 * unwritten_bytes => reserve_bytes,
             _ => reserve_bytes / 4,
         };

@@ -5,6 +5,7 @@
 
 use super::journal::{ExcerptRequest, IndexReport, JournalProgress, JournalWork, needs_confirmation};
 use super::short_holds;
+use crate::bank::command::named::work::EXPIRY_WORK;
 use crate::bank::command::{self, Command, MAX_COPY_BYTES, SplitStep, ValueStats};
 use crate::bank::named::Anchor;
 use crate::bank::{BlockResult, SlotEffects};
@@ -124,6 +125,16 @@ impl Shard {
     /// The wall time for the slots of this turn, if this server leads and knows it (L4).
     pub(in crate::shard) fn wall_time(&self) -> Option<u64> {
         self.services.wall_clocks.agreed()
+    }
+
+    /// The work of ending the overdue reservations that the next block may end (Q6).
+    pub(in crate::shard) fn expiry_work(&self) -> usize {
+        self.wall_time().map_or(0, |wall| self.bank.ledger().count_overdue(wall) * EXPIRY_WORK)
+    }
+
+    /// Whether this server takes no new slots until its journal has caught up (J2).
+    pub(in crate::shard) fn awaits_journal(&self) -> bool {
+        self.services.journal.0.is_catching_up(&self.settings.limits)
     }
 
     /// Called when a leader takes a request from its queue for the next slot.

@@ -65,7 +65,9 @@ impl Shard {
         out: &mut Output,
     ) -> Option<(ProposedBatch, Value)> {
         let mut batch = BatchBuilder::new(now, &self.requests, &self.settings.limits);
-        while self.next_request().is_some_and(|next| batch.reserve(next, &self.settings.limits)) {
+        let expiry_work = self.expiry_work();
+        while self.next_request().is_some_and(|next| batch.reserve(next, expiry_work, &self.settings.limits))
+        {
             let mut next = self.requests.pop().expect("the front was just read");
             let opens = next.size.opens;
             if opens > 0 {

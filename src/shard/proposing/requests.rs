@@ -7,6 +7,7 @@ use std::sync::Arc;
 use crate::bank::Bank;
 use crate::bank::command::{self, KeyFinding, ShardTime};
 use crate::base::config::Limits;
+use crate::base::config::limits::TURN_WORK;
 use crate::base::types::{ClientId, Slot, Time, Value};
 use crate::base::vec_map::VecMap;
 use crate::coordinator::message::{ServerRefusal, ShardResponse};
@@ -122,6 +123,8 @@ pub(crate) struct ProposedBatch {
     opens: usize,
     /// The maximum number of idempotency keys that the slot adds to the shard.
     new_keys: usize,
+    /// The size of the slot, and its work beyond that for its bytes (Q6).
+    work: usize,
 }
 
 /// The writes that this leader has accepted and not answered: those that wait for a slot, and those
@@ -168,6 +171,11 @@ impl ProposalQueue {
     /// The number of sessions for clients that open slots will create.
     pub(crate) fn opens(&self) -> usize {
         self.batches.values().map(|batch| batch.opens).sum()
+    }
+
+    /// Whether the open slots have as much work as one turn may apply (Q6).
+    pub(crate) fn has_full_turn_open(&self) -> bool {
+        self.batches.values().map(|batch| batch.work).sum::<usize>() >= TURN_WORK
     }
 
     /// The maximum number of idempotency keys that open slots will add to the shard.
@@ -309,18 +317,29 @@ impl BatchBuilder {
     /// Begins a batch with memory for as much of `queue` as a slot can hold.
     pub(crate) fn new(now: Time, queue: &ProposalQueue, limits: &Limits) -> BatchBuilder {
         let bytes = Vec::with_capacity(queue.bytes().min(limits.batch_bytes));
-        let batch =
-            ProposedBatch { proposed_at: now, wall_time: None, requests: Vec::new(), opens: 0, new_keys: 0 };
+        let batch = ProposedBatch {
+            proposed_at: now,
+            wall_time: None,
+            requests: Vec::new(),
+            opens: 0,
+            new_keys: 0,
+            work: 0,
+        };
         BatchBuilder { batch, bytes, last: None, sequences: 0 }
     }
 
     /// Counts `next` towards the slot's limits, and returns whether it fits. The first request
-    /// always fits.
-    pub(crate) fn reserve(&mut self, next: &QueuedRequest, limits: &Limits) -> bool {
+    /// always fits. `expiry_work` is the work for the overdue reservations that it may end.
+    pub(crate) fn reserve(&mut self, next: &QueuedRequest, expiry_work: usize, limits: &Limits) -> bool {
         self.sequences += next.size.sequences;
-        let is_full = self.sequences > command::MAX_SEQUENCES
-            || self.bytes.len() + next.blocks.len() > limits.batch_bytes;
-        !is_full || self.batch.requests.is_empty()
+        let expiry_work = if next.size.needs_wall_time { expiry_work } else { 0 };
+        let work = self.batch.work + next.blocks.len() + next.size.extra_work + expiry_work;
+        let is_full = self.sequences > command::MAX_SEQUENCES || work > limits.batch_bytes;
+        if is_full && !self.batch.requests.is_empty() {
+            return false;
+        }
+        self.batch.work = work;
+        true
     }
 
     /// Adds a request that was taken from `queue`. The open slots of `queue` count towards the

@@ -15,6 +15,7 @@ mod slow;
 mod snapshots;
 mod space;
 mod wall_clock;
+mod work;
 
 use std::assert_matches;
 use std::time::Duration;

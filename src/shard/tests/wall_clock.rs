@@ -16,7 +16,7 @@ const YEAR: u64 = 365 * 24 * 3600 * SECOND;
 const BOTH: [ShardId; 2] = [ShardId(1), ShardId(2)];
 
 /// Returns a named account whose home is `shard`.
-fn account_in(shard: ShardId) -> Account {
+pub(super) fn account_in(shard: ShardId) -> Account {
     let accounts = (0..).map(|n| format!("{n}/EUR").parse::<Account>().expect("a name"));
     accounts.into_iter().find(|account| account.home(&THREES.placement()) == Some(shard)).expect("some name")
 }
@@ -25,7 +25,7 @@ fn one(seq: u64) -> TxnRange {
     TxnRange { session: Session::new(ShardId(2), 1), first: seq, count: 1 }
 }
 
-fn submit(request: u64, put: impl FnOnce(&mut Vec<u8>)) -> Input {
+pub(super) fn submit(request: u64, put: impl FnOnce(&mut Vec<u8>)) -> Input {
     let mut blocks = Vec::new();
     put(&mut blocks);
     Input::Request {

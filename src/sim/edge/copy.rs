@@ -227,8 +227,7 @@ impl<'a> BankWithGateways<'a> {
         ends.insert(journal.len());
         let mut start = 0;
         for end in ends {
-            let text: String =
-                journal[start..end].iter().map(|entry| ExportFormat::Json.entry(entry)).collect();
+            let text: String = ExportFormat::Json.entries(&journal[start..end]);
 
             self.retry_until_success(move |bank| {
                 import_text(bank, &text).map_err(|CommandError { message, .. }| message)

@@ -111,17 +111,8 @@ impl World {
     pub(crate) fn see_refusal(&mut self, id: NodeId, response: &ShardResponse) {
         if matches!(response, ShardResponse::Refused { why: ServerRefusal::StorageFull, .. }) {
             self.coverage.see(Seen::RefusedForSpace);
-            self.coverage.see_if(self.is_crowded_by_events(id), Seen::RefusedForUnwrittenEvents);
             self.server(id).was_out_of_space = true;
         }
-    }
-
-    /// Whether a server has too many unwritten events, while no disk of its cluster is full.
-    fn is_crowded_by_events(&self, id: NodeId) -> bool {
-        let mut cluster = self.roster().cluster_of(id).map(|id| &self.servers[&id]);
-        let unwritten = self.servers[&id].running.iter().flat_map(|running| running.shard.unwritten_events());
-        unwritten.map(|piece| piece.bytes.len() as u64).sum::<u64>() > self.options.limits.unwritten_bytes
-            && cluster.all(|server| !server.disk.inner.is_bounded())
     }
 
     pub(crate) fn see_paxos(&mut self, id: NodeId, event: &paxos::Event) {
@@ -158,6 +149,7 @@ impl World {
             paxos::Event::Founding { .. } => Seen::Founded,
             paxos::Event::Rewritten { .. } => Seen::Rewritten,
             paxos::Event::NoSpace { what: "a proposal" } => Seen::NoSpaceToAccept,
+            paxos::Event::Paused => Seen::PausedForJournal,
             paxos::Event::CaughtUp { .. } => Seen::CaughtUp,
             paxos::Event::Salvaged { .. } => Seen::Salvaged,
             paxos::Event::Resending { .. } => Seen::Resent,

@@ -80,19 +80,22 @@ impl<'a> LedgerBlock<'a> {
         self.searched > 0 || self.findings.as_bytes().iter().fold(0, |all, byte| all | byte) != 0
     }
 
-    /// Whether the block has exactly one valid entry for each sequence number. With several
-    /// participants, every entry must also move money.
-    pub(crate) fn is_valid(&self) -> bool {
+    /// Returns the [extra work](LedgerEntry::extra_work) of the entries, if the block has exactly
+    /// one valid entry for each sequence number. With several participants, every entry must also
+    /// move money.
+    pub(crate) fn check(&self) -> Option<usize> {
         let mut count = 0;
         let mut bytes = 0;
+        let mut extra_work = 0;
         for entry in self.entries() {
             if !entry.is_valid() || !self.is_local() && !entry.kind.pays() {
-                return false;
+                return None;
             }
             count += 1;
             bytes += entry.bytes.len();
+            extra_work += entry.extra_work();
         }
-        (count, bytes) == (self.range.count, self.entries.len())
+        ((count, bytes) == (self.range.count, self.entries.len())).then_some(extra_work)
     }
 
     pub fn participants(&self) -> impl ExactSizeIterator<Item = ShardId> + 'a {

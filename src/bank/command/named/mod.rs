@@ -4,3 +4,4 @@ pub(crate) mod block;
 mod levels;
 mod properties;
 pub(crate) mod split;
+pub(crate) mod work;
