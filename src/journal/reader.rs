@@ -156,8 +156,24 @@ pub struct JournalReader<D: Disk> {
     pub(super) forwarder: Option<ColdForwarder<D::File>>,
     /// The queries that a break has taken from `tasks` without answering them, oldest first.
     postponed: VecDeque<QueuedTask<D::File>>,
-    /// The results of the last queries that took a break, each with its query and its stamp.
-    long_answers: VecDeque<(Arc<Query>, Stamp, Result<Reading, Unread>)>,
+    /// The results of the last queries that took a break.
+    long_answers: VecDeque<(Question, Result<Reading, Unread>)>,
+}
+
+/// Everything in a task that decides its answer.
+#[derive(PartialEq)]
+struct Question {
+    at: Stamp,
+    checks_cursor: bool,
+    checked_stamp: Option<Stamp>,
+    query: Arc<Query>,
+}
+
+impl Question {
+    fn of(task: &JournalReadTask) -> Question {
+        let JournalReadTask { at, checks_cursor, checked_stamp, .. } = *task;
+        Question { at, checks_cursor, checked_stamp, query: task.query.clone() }
+    }
 }
 
 impl<D: Disk + Clone> JournalReader<D> {
@@ -360,8 +376,8 @@ impl<D: Disk + Clone> JournalReader<D> {
     }
 
     fn cached_answer(&self, task: &JournalReadTask) -> Option<Result<Reading, Unread>> {
-        let (.., answer) =
-            self.long_answers.iter().find(|(query, at, _)| *at == task.at && *query == task.query)?;
+        let question = Question::of(task);
+        let (_, answer) = self.long_answers.iter().find(|(earlier, _)| *earlier == question)?;
         Some(answer.clone())
     }
 
@@ -502,7 +518,7 @@ impl<D: Disk + Clone> JournalReader<D> {
         };
         if is_long {
             self.long_answers.truncate(MAX_CACHED_ANSWERS);
-            self.long_answers.push_front((task.query.clone(), task.at, answer.clone()));
+            self.long_answers.push_front((Question::of(task), answer.clone()));
         }
         Some(answer)
     }
