@@ -324,7 +324,15 @@ impl<'a> LedgerEntry<'a> {
         let is_unreserved = decline.cause == Cause::NotReserved
             || self.kind == Kind::Post && decline == Cause::UnknownAccount.into();
         let contents = if is_unreserved { hash_request(self.kind, false, &[]) } else { self.request_hash() };
-        Refusal::new(decline, sha256::truncate(sha256::of(&[&contents.to_le_bytes(), self.key])))
+
+        // A request with a key of its own has to use that up, even if its first key has a record.
+        let parts = [&contents.to_le_bytes()[..], &[u8::from(self.has_own_key())], self.key];
+        Refusal::new(decline, sha256::truncate(sha256::of(&parts)))
+    }
+
+    /// Whether the request has a request key that differs from its first key (L10).
+    pub(crate) fn has_own_key(&self) -> bool {
+        !self.request_key.is_empty() && self.request_key != self.key
     }
 
     /// Whether this is the request that has got `refusal`.

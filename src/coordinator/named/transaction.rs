@@ -189,8 +189,7 @@ impl NamedTxn {
 
     #[cold]
     fn sequel_of_decline(&self, decline: Decline) -> Sequel {
-        let entry = self.request.entry();
-        let has_own_key = !entry.request_key.is_empty() && entry.request_key != entry.key;
+        let has_own_key = self.request.entry().has_own_key();
         match (self.stage, decline.cause) {
             // The reservation was made after the gateway's read, so only a retry can post it.
             (_, Cause::KeyReused) if self.request.lacks_hold() => Sequel::Answer(WriteOutcome::Unknown),

@@ -113,6 +113,26 @@ fn a_recorded_refusal_answers_its_request_for_ever() {
 }
 
 #[test]
+fn the_record_under_a_first_key_does_not_answer_for_a_request_key() {
+    for cause in [Cause::NotReserved, Cause::UnknownAccount] {
+        for request in ["VOID a/EUR", "POST a/EUR b/EUR 5"] {
+            let mut d1 = TestShard::after(&HELD);
+            let plain = format!("{request} KEY none");
+            let keyed = format!("{request} HOLD none KEY own");
+            d1.refuse(&plain, cause);
+
+            for _ in 0..2 {
+                assert_eq!(d1.note_after_search(&plain).final_decline(), Some(cause.into()), "L15: {plain}");
+                assert_eq!(d1.note_after_search(&keyed).final_decline(), None, "L15: {keyed}");
+                d1.forget();
+            }
+            d1.refuse(&keyed, cause);
+            assert_eq!(d1.note_after_search(&keyed).final_decline(), Some(cause.into()), "L15: {keyed}");
+        }
+    }
+}
+
+#[test]
 fn a_dry_run_under_a_used_key_tells_whether_its_reservation_exists() {
     let mut d1 = TestShard::after(&HELD);
     d1.done("WITHDRAW a/EUR 1 KEY used");
