@@ -324,13 +324,11 @@ impl<'a> LedgerEntry<'a> {
         let is_unreserved = decline.cause == Cause::NotReserved
             || self.kind == Kind::Post && decline == Cause::UnknownAccount.into();
         let contents = if is_unreserved { hash_request(self.kind, false, &[]) } else { self.request_hash() };
-
-        // A request with a key of its own has to use that up, even if its first key has a record.
-        let parts = [&contents.to_le_bytes()[..], &[u8::from(self.has_own_key())], self.key];
-        Refusal::new(decline, sha256::truncate(sha256::of(&parts)))
+        Refusal::new(decline, sha256::truncate(sha256::of(&[&contents.to_le_bytes(), self.key])))
     }
 
-    /// Whether the request has a request key that differs from its first key (L10).
+    /// Whether the request has a request key that differs from its first key (L10). Only a record
+    /// under that key is then its refusal (L15).
     pub(crate) fn has_own_key(&self) -> bool {
         !self.request_key.is_empty() && self.request_key != self.key
     }

@@ -29,6 +29,10 @@ const MAX_EVENTS_BEFORE_PAYMENT: usize = 10_000;
 /// One search of the index takes about as long as reading this many bytes.
 pub(super) const BYTES_PER_STEP: u64 = 16;
 
+/// The charge for an event that lacks one of a search's topics. It is far above the real cost, so
+/// that a search which finds little soon makes way for others (Q3).
+const BYTES_PER_MISS: u64 = 32 * BYTES_PER_STEP;
+
 /// Is told of a query's work, in bytes read. It may do other work meanwhile, or end the query.
 pub(super) type Meter<'a> = &'a mut dyn FnMut(u64) -> Result<(), ReadFailure>;
 
@@ -155,7 +159,7 @@ impl<'a, D: Disk> OrderedReader<'a, D> {
         let mut agreed = 0;
         for topic in topics.iter().cycle() {
             let Some(position) = self.next(*topic, from)? else { break };
-            agreed = if position == from { agreed + 1 } else { 1 };
+            agreed = self.count_agreement(agreed, position == from)?;
             from = position;
             if agreed == topics.len() {
                 return Ok(Some(position));
@@ -169,13 +173,23 @@ impl<'a, D: Disk> OrderedReader<'a, D> {
         let mut agreed = 0;
         for topic in topics.iter().cycle() {
             let Some(position) = self.previous(*topic, end)? else { break };
-            agreed = if position + 1 == end { agreed + 1 } else { 1 };
+            agreed = self.count_agreement(agreed, position + 1 == end)?;
             end = position + 1;
             if agreed == topics.len() {
                 return Ok(Some(position));
             }
         }
         Ok(None)
+    }
+
+    /// Returns how many topics in a row have led to the same event, after one more has `agreed` with
+    /// the `earlier` ones or has skipped their event.
+    fn count_agreement(&mut self, earlier: usize, agreed: bool) -> Result<usize, ReadFailure> {
+        if agreed || earlier == 0 {
+            return Ok(earlier + 1);
+        }
+        self.spend(BYTES_PER_MISS)?;
+        Ok(1)
     }
 
     /// Returns the event position in the last record of `low..high`. The caller guarantees that it

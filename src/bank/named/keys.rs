@@ -256,7 +256,9 @@ impl KeyFinding {
             let code = KeyPurpose::Other as u8 | (u8::from(request.blocks_key()) * KeyFinding::IS_SAME);
             return Some(KeyFinding { code, stamp: event.stamp.into() });
         }
-        if let Some(refusal) = used.refusal().filter(|refusal| request.has_got(*refusal)) {
+        if let Some(refusal) =
+            used.refusal().filter(|refusal| request.has_got(*refusal) && !request.has_own_key())
+        {
             return Some(KeyFinding::refused_again(refusal));
         }
         if event.details.is_stand_in && !ends_reservation(request.kind) {
@@ -405,7 +407,7 @@ impl KeyUseRecord {
             is_same: is_same && claimant != Claimant::Other,
             claimant,
             stamp: Stamp::new(self.nanos, self.shard),
-            refusal: self.refusal_of(request),
+            refusal: self.refusal_of(request).filter(|_| !request.has_own_key()),
         }
     }
 

@@ -130,22 +130,20 @@ fn a_journal_that_hangs_counts_as_a_full_disk() {
 
 #[test]
 fn a_search_by_two_common_pairs_leaves_the_pool_and_lets_a_sum_pass() {
-    const BLOCKS: u64 = 10;
+    // A full statement may take more steps than this search, and stays in the pool.
     const PAYMENTS: u32 = 2000;
     let mut server = Server::new(2, Limits { journal_file_bytes: 1 << 18, ..Limits::default() });
     let [from, to] = [own(0), own(1)];
-    for block in 0..BLOCKS {
-        let range = TxnRange { first: server.range.first + 1, count: PAYMENTS, ..server.range };
-        server.range.first += u64::from(PAYMENTS);
-        let put_entries = |out: &mut Vec<u8>| {
-            for n in 0..PAYMENTS {
-                let name = ["odd", "even"][n as usize % 2];
-                let payment = pay(&format!("{block}-{n}"), &from, &to).metadata(name, "");
-                command::put_entry(out, &payment, "", |_| true);
-            }
-        };
-        server.submit(|out| command::put_ledger(out, range, &BOTH[..1], put_entries));
-    }
+    let range = TxnRange { first: server.range.first + 1, count: PAYMENTS, ..server.range };
+    server.range.first += u64::from(PAYMENTS);
+    let put_entries = |out: &mut Vec<u8>| {
+        for n in 0..PAYMENTS {
+            let name = ["odd", "even"][n as usize % 2];
+            let payment = pay(&n.to_string(), &from, &to).metadata(name, "");
+            command::put_entry(out, &payment, "", |_| true);
+        }
+    };
+    server.submit(|out| command::put_ledger(out, range, &BOTH[..1], put_entries));
     let both = server.done(&pay("both", &from, &to).metadata("odd", "").metadata("even", ""));
 
     server.runs_reader = false;

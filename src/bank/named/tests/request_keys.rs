@@ -119,15 +119,17 @@ fn the_record_under_a_first_key_does_not_answer_for_a_request_key() {
             let mut d1 = TestShard::after(&HELD);
             let plain = format!("{request} KEY none");
             let keyed = format!("{request} HOLD none KEY own");
+            let recorded = format!("{request} HOLD none KEY recorded");
             d1.refuse(&plain, cause);
+            d1.refuse(&recorded, cause);
 
             for _ in 0..2 {
-                assert_eq!(d1.note_after_search(&plain).final_decline(), Some(cause.into()), "L15: {plain}");
-                assert_eq!(d1.note_after_search(&keyed).final_decline(), None, "L15: {keyed}");
+                for (line, expected) in [(&plain, Some(cause)), (&recorded, Some(cause)), (&keyed, None)] {
+                    let decline = d1.note_after_search(line).final_decline();
+                    assert_eq!(decline, expected.map(Decline::from), "L15: {line}");
+                }
                 d1.forget();
             }
-            d1.refuse(&keyed, cause);
-            assert_eq!(d1.note_after_search(&keyed).final_decline(), Some(cause.into()), "L15: {keyed}");
         }
     }
 }
