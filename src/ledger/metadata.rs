@@ -37,6 +37,9 @@ pub(crate) struct Pairs<'a>(pub &'a [u8]);
 /// A name and its value. An edit removes a name that has none.
 type Pair<'a> = (&'a [u8], Option<&'a [u8]>);
 
+/// A name that has a value.
+type SetPair<'a> = (&'a [u8], &'a [u8]);
+
 impl Metadata {
     pub const MAX_PAIRS: usize = 50;
     pub const MAX_NAME_CHARS: usize = 40;
@@ -148,7 +151,7 @@ impl<'a> Pairs<'a> {
     }
 
     /// Returns the names that have a value, each with that value.
-    pub(crate) fn values(self) -> impl Iterator<Item = (&'a [u8], &'a [u8])> {
+    pub(crate) fn values(self) -> impl Iterator<Item = SetPair<'a>> {
         self.iter().filter_map(|(name, value)| Some((name, value?)))
     }
 
@@ -179,20 +182,17 @@ impl<'a> Pairs<'a> {
     }
 
     /// Returns the pairs that an account loses by `edit`.
-    pub(crate) fn lost_by(self, edit: Pairs<'_>) -> impl Iterator<Item = (&'a [u8], &'a [u8])> {
+    pub(crate) fn lost_by(self, edit: Pairs<'_>) -> impl Iterator<Item = SetPair<'a>> {
         self.beside(edit).filter_map(|(pair, new)| (new? != Some(pair.1)).then_some(pair))
     }
 
     /// Returns the pairs that `other` lacks.
-    pub(crate) fn missing_from(self, other: Pairs<'_>) -> impl Iterator<Item = (&'a [u8], &'a [u8])> {
+    pub(crate) fn missing_from(self, other: Pairs<'_>) -> impl Iterator<Item = SetPair<'a>> {
         self.beside(other).filter_map(|(pair, theirs)| (theirs != Some(Some(pair.1))).then_some(pair))
     }
 
     /// Returns each pair that has a value, with what `other` has under its name.
-    fn beside<'b>(
-        self,
-        other: Pairs<'b>,
-    ) -> impl Iterator<Item = ((&'a [u8], &'a [u8]), Option<Option<&'b [u8]>>)> {
+    fn beside<'b>(self, other: Pairs<'b>) -> impl Iterator<Item = (SetPair<'a>, Option<Option<&'b [u8]>>)> {
         let mut others = other.iter().peekable();
         self.values().map(move |pair| {
             while others.next_if(|(name, _)| *name < pair.0).is_some() {}
