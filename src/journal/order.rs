@@ -182,8 +182,8 @@ impl<'a, D: Disk> OrderedReader<'a, D> {
         Ok(None)
     }
 
-    /// Returns how many topics in a row have led to the same event, after one more has `agreed` with
-    /// the `earlier` ones or has skipped their event.
+    /// Returns how many topics in a row have led to the same event, after one more has `agreed`
+    /// with the `earlier` ones or has skipped their event.
     fn count_agreement(&mut self, earlier: usize, agreed: bool) -> Result<usize, ReadFailure> {
         if agreed || earlier == 0 {
             return Ok(earlier + 1);
