@@ -51,8 +51,6 @@ pub(super) enum KeeperJob {
     Check(ReadFailure),
     /// A query has arrived, so the newest files are worth loading.
     Warm,
-    /// A sampled query has read the journal at this position.
-    Sample(u64),
     /// A worker for the cold directory has finished the mover's job.
     Cold(ColdJobResult),
     /// Send this answer, which a worker has read from a cold file, to a peer.
@@ -244,7 +242,6 @@ impl<D: Disk + Clone> Keeper<D> {
             KeeperJob::Check(ReadFailure::Run(bad)) => self.index.discard_from(bad),
             KeeperJob::Check(ReadFailure::TooLong) => {}
             KeeperJob::Warm => self.warming.note_query(),
-            KeeperJob::Sample(position) => self.warming.note_sample(position, self.files.sealed()),
             KeeperJob::Cold(outcome) => {
                 if let Some(mover) = &mut self.mover {
                     mover.outcome = Some(outcome);

@@ -24,7 +24,6 @@ use super::ownership::Ownership;
 use super::recent_index::RecentIndex;
 use super::scans::Candidates;
 use super::view::{EventSource, JournalView, MAX_OPEN_FILES, OpenFiles, ReadFailure};
-use super::warming::QUERIES_PER_SAMPLE;
 use super::{MAX_QUEUED_EXCERPTS, MAX_QUEUED_TASKS, excerpt, scans};
 use crate::bank::command::{KeyFinding, LedgerEntry};
 use crate::bank::named::{Topic, index_hash, usage_index_hash};
@@ -147,8 +146,6 @@ pub struct JournalReader<D: Disk> {
     /// reader gets another view or has no work, because the keeper may have replaced them.
     open_files: Option<FilesOfView<D::File>>,
     max_open_files: usize,
-    /// The number of queries that have read the journal.
-    queries: u64,
     /// The number of answers for which the event loop has not been woken.
     unannounced: usize,
     /// The number of bytes that a query reads between two breaks.
@@ -198,7 +195,6 @@ impl<D: Disk + Clone> JournalReader<D> {
             time_mark: TimeMark::default(),
             open_files: None,
             max_open_files: MAX_OPEN_FILES,
-            queries: 0,
             unannounced: 0,
             break_bytes: file_bytes / BREAKS_PER_FILE,
             forwarder: None,
@@ -426,17 +422,6 @@ impl<D: Disk + Clone> JournalReader<D> {
         self.names.matches(&task.rows, prefix)
     }
 
-    /// Counts a query, and now and then tells the keeper where one has read, so that it can load
-    /// the files that are read often.
-    fn sample(&mut self, last_read: Option<u64>) {
-        self.queries += 1;
-        if self.queries.is_multiple_of(QUERIES_PER_SAMPLE)
-            && let Some(position) = last_read
-        {
-            let _ = self.jobs.send(KeeperJob::Sample(position));
-        }
-    }
-
     /// Computes the answer to `task`. Returns `None` if another reader will answer.
     fn answer(&mut self, queued: &QueuedTask<D::File>, wake: &dyn Fn()) -> Option<Result<Reading, Unread>> {
         let QueuedTask { task, view, .. } = queued;
@@ -489,11 +474,9 @@ impl<D: Disk + Clone> JournalReader<D> {
             _ => read(&mut journal, task, shard, candidates).map(Ok),
         });
         let time_mark = journal.time_mark;
-        let last_read = journal.source.last_read();
         let files = std::mem::take(&mut journal.source.files);
         drop(journal);
 
-        self.sample(last_read);
         self.time_mark = time_mark;
         self.open_files = reading.is_ok().then(|| (view.clone(), files));
         let answer = match reading {

@@ -123,11 +123,6 @@ impl<'a, D: Disk> EventSource<'a, D> {
             .ok_or(ReadFailure::Event(position))
     }
 
-    /// The position of the last read from a file, if there was one.
-    pub(super) fn last_read(&self) -> Option<u64> {
-        (!self.window.is_empty()).then_some(self.window_at)
-    }
-
     /// Returns the position of the event that ends at `end`.
     pub(super) fn before(&mut self, end: u64) -> Result<u64, ReadFailure> {
         let trailer = end.saturating_sub(JournalEvent::TRAILER_BYTES as u64);
