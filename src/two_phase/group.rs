@@ -60,7 +60,7 @@ impl<P> Group<P> {
             notes: Vec::new(),
             early_commits: Vec::new(),
             commits: None,
-            confirmed: smallvec::from_elem(false, participants.len()),
+            confirmed: SmallVec::from_elem(false, participants.len()),
             first_sent: None,
             is_fenced: false,
             recovery_home: None,

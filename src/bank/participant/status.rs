@@ -162,7 +162,7 @@ impl BlockResult {
             let bits = Bytes::from([1]);
             return BlockResult::Statuses { count: 1, common: common.code(), bits, rest: Bytes::new() };
         }
-        let mut bits: Bytes = smallvec::from_elem(!0, statuses.len().div_ceil(8));
+        let mut bits = Bytes::from_elem(!0, statuses.len().div_ceil(8));
         let mut rest = Bytes::new();
         if let Some(last) = bits.last_mut() {
             *last >>= statuses.len().next_multiple_of(8) - statuses.len();

@@ -44,7 +44,7 @@ pub(crate) fn deferred_groups(
     // A group that is not sent to a shard until its predecessors have voted (a shut *gate*) must
     // leave that shard's capacity to those predecessors (O3).
     let is_asked = |group: &TxnGroup, shard: &ShardId| group.shut_gate() != Some(*shard);
-    let mut loads: SmallVec<ShardLoad, 8> = smallvec::from_elem(ShardLoad::default(), links.len());
+    let mut loads: SmallVec<ShardLoad, 8> = SmallVec::from_elem(ShardLoad::default(), links.len());
     for (_, group) in voting_groups().filter(|(_, group)| group.first_sent().is_some()) {
         let silent = group
             .participants
