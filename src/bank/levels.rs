@@ -54,6 +54,8 @@ pub(super) enum Feature {
     /// A key names one request, which has one outcome: final refusals, and exclusive keys whose
     /// retries must not change a field (L15, L16).
     OneOutcome,
+    /// The blocks of a slot share one limit on the overdue reservations that they end (Q6).
+    ExpiriesPerSlot,
 }
 
 impl Feature {
@@ -71,7 +73,7 @@ impl Feature {
             AddedIssuers | Replays | ProlongedReservations => 7,
             RequestKeys | AboveHold | LoggedReads => 8,
             Metadata => 9,
-            OneOutcome => ONE_OUTCOME_LEVEL,
+            OneOutcome | ExpiriesPerSlot => ONE_OUTCOME_LEVEL,
         }
     }
 

@@ -11,6 +11,7 @@
 //! A lock that waits for a dead shard stalls the settled time for hours. A reader therefore
 //! looks only a short time ahead, and after that only at the events that the index lists as late.
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::recent_index::RecentIndex;
@@ -29,8 +30,8 @@ const MAX_EVENTS_BEFORE_PAYMENT: usize = 10_000;
 /// One search of the index takes about as long as reading this many bytes.
 pub(super) const BYTES_PER_STEP: u64 = 16;
 
-/// The charge for an event that lacks one of a search's topics. It is far above the real cost, so
-/// that a search which finds little soon makes way for others (Q3).
+/// The charge for an event that lacks one of a search's topics, or that its user may not see. It is
+/// far above the real cost, so that a search which finds little soon makes way for others (Q3).
 const BYTES_PER_MISS: u64 = 32 * BYTES_PER_STEP;
 
 /// Is told of a query's work, in bytes read. It may do other work meanwhile, or end the query.
@@ -55,6 +56,8 @@ pub(super) struct EntrySearch<'a> {
     scope: &'a Scope,
     /// The index lists each of the events under all of these.
     topics: Vec<Topic>,
+    /// The number of entries that the scope has hidden since the last step.
+    hidden: Cell<u64>,
 }
 
 impl<'a> EntrySearch<'a> {
@@ -62,7 +65,8 @@ impl<'a> EntrySearch<'a> {
         let hash = reference_hash(reference.as_bytes());
         let of_pairs = pairs.values().map(pair_hash).map(Topic::Pair);
         let topics = hash.map(Topic::Reference).into_iter().chain(of_pairs).collect();
-        EntrySearch { reference: hash.map(|hash| (reference.as_bytes(), hash)), pairs, scope, topics }
+        let reference = hash.map(|hash| (reference.as_bytes(), hash));
+        EntrySearch { reference, pairs, scope, topics, hidden: Cell::new(0) }
     }
 
     fn matches(&self, event: &JournalEvent<'_>) -> bool {
@@ -75,7 +79,10 @@ impl<'a> EntrySearch<'a> {
     /// Returns the part of a matching entry that the user may see, if any. Nobody finds an entry by
     /// metadata that is hidden from them (U3).
     fn view(&self, entry: Entry) -> Option<Entry> {
-        self.scope.view(entry).filter(|entry| self.pairs.is_empty() || self.scope.covers_owner(entry))
+        let visible =
+            self.scope.view(entry).filter(|entry| self.pairs.is_empty() || self.scope.covers_owner(entry));
+        self.hidden.update(|hidden| hidden + u64::from(visible.is_none()));
+        visible
     }
 }
 
@@ -153,15 +160,16 @@ impl<'a, D: Disk> OrderedReader<'a, D> {
         self.last_between(IndexRecord::new(topic, 0), IndexRecord::new(topic, end), end)
     }
 
-    /// Returns the position of the first event at or after `from` that has all `topics`. Each topic
-    /// skips to its next event in turn, so the rarest one sets the pace.
-    fn next_with_all(&mut self, topics: &[Topic], mut from: u64) -> Result<Option<u64>, ReadFailure> {
+    /// Returns the position of the first event at or after `from` that has all topics of `search`.
+    /// Each topic skips to its next event in turn, so the rarest one sets the pace.
+    fn next_with_all(&mut self, search: &EntrySearch<'_>, mut from: u64) -> Result<Option<u64>, ReadFailure> {
+        self.spend_on_hidden(search)?;
         let mut agreed = 0;
-        for topic in topics.iter().cycle() {
+        for topic in search.topics.iter().cycle() {
             let Some(position) = self.next(*topic, from)? else { break };
             agreed = self.count_agreement(agreed, position == from)?;
             from = position;
-            if agreed == topics.len() {
+            if agreed == search.topics.len() {
                 return Ok(Some(position));
             }
         }
@@ -169,17 +177,26 @@ impl<'a, D: Disk> OrderedReader<'a, D> {
     }
 
     /// Like [`Self::next_with_all`], for the last event before `end`.
-    fn previous_with_all(&mut self, topics: &[Topic], mut end: u64) -> Result<Option<u64>, ReadFailure> {
+    fn previous_with_all(
+        &mut self,
+        search: &EntrySearch<'_>,
+        mut end: u64,
+    ) -> Result<Option<u64>, ReadFailure> {
+        self.spend_on_hidden(search)?;
         let mut agreed = 0;
-        for topic in topics.iter().cycle() {
+        for topic in search.topics.iter().cycle() {
             let Some(position) = self.previous(*topic, end)? else { break };
             agreed = self.count_agreement(agreed, position + 1 == end)?;
             end = position + 1;
-            if agreed == topics.len() {
+            if agreed == search.topics.len() {
                 return Ok(Some(position));
             }
         }
         Ok(None)
+    }
+
+    fn spend_on_hidden(&mut self, search: &EntrySearch<'_>) -> Result<(), ReadFailure> {
+        self.spend(search.hidden.take() * BYTES_PER_MISS)
     }
 
     /// Returns how many topics in a row have led to the same event, after one more has `agreed`
@@ -254,7 +271,7 @@ impl<'a, D: Disk> OrderedReader<'a, D> {
             let next = match filter {
                 _ if is_late => self.next(Topic::Late, from)?,
                 EventFilter::Account(account, _) => self.next(Topic::Account(account), from)?,
-                EventFilter::Search(search) => self.next_with_all(&search.topics, from)?,
+                EventFilter::Search(search) => self.next_with_all(search, from)?,
                 EventFilter::All => (from < self.head).then_some(from),
             };
             let Some(position) = next else { return Ok(()) };
@@ -461,7 +478,7 @@ impl<'a, D: Disk> OrderedReader<'a, D> {
         while end > 0 {
             let previous = match filter {
                 EventFilter::Account(account, _) => self.previous(Topic::Account(account), end)?,
-                EventFilter::Search(search) => self.previous_with_all(&search.topics, end)?,
+                EventFilter::Search(search) => self.previous_with_all(search, end)?,
                 EventFilter::All => Some(self.source.before(end)?),
             };
             let Some(position) = previous else { break };

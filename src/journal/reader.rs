@@ -61,7 +61,7 @@ const MAX_CACHED_ANSWERS: usize = 256;
 /// A query, with the view of the journal in which it is answered.
 pub(super) struct QueuedTask<F> {
     pub task: JournalReadTask,
-    /// The cost of the query, or the highest one if it has been too long for the pool.
+    /// The cost of the query. A page that has been too long for the pool counts as a list.
     pub cost: QueryCost,
     pub view: Arc<JournalView<F>>,
     /// Alive as long as the client awaits the answer.
@@ -485,7 +485,9 @@ impl<D: Disk + Clone> JournalReader<D> {
             }
             Ok(answer) => answer,
             Err(ReadFailure::TooLong) if let Some(reader) = &self.long_queries => {
-                let long = QueuedTask { cost: QueryCost::Search, ..queued.in_view(view.clone()) };
+                // Only a query that costs more than a page takes breaks.
+                let cost = queued.cost.max(QueryCost::List);
+                let long = QueuedTask { cost, ..queued.in_view(view.clone()) };
                 return (!reader.offer(long)).then_some(Err(Unread::Busy(self.shard)));
             }
             Err(failure) => {

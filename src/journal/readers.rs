@@ -4,8 +4,8 @@
 //!   also serves the child of a split. No payment thus waits behind a report (Q10).
 //! * `pages` is a pool for statements, searches and other queries that the index finds. It keeps
 //!   several reads of the disk under way, and passes on a query that turns out to be long.
-//! * `books` answers those, and lists and sums. They take at most one core, and delay no statement
-//!   (Q3).
+//! * `books` answers those, and lists and sums. They take at most one core, and delay nothing that
+//!   stays in the pool (Q3).
 
 use crossbeam::channel::Sender;
 

@@ -17,7 +17,7 @@ use crate::bank::numbered::{NumberedAccounts, prefetch};
 use crate::bank::participant::session_table::ActiveSession;
 use crate::bank::participant::{self, Decision, LockRef, PlainLocks, Settle, TxnStatus, VoteNote, WrapsLock};
 use crate::base::config::Topology;
-use crate::base::types::{AccountId, ShardId, Transfer};
+use crate::base::types::{AccountId, ShardId, Transfer, Value};
 
 /// The accounts of one shard.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -306,7 +306,7 @@ impl Bank {
             Command::Raise(time) if rules.has(Feature::NamedAccounts) => named.raise_time(time),
             Command::Forget(position) if rules.has(Feature::NamedAccounts) => named.forget_keys(position),
             Command::WallTime(wall) if rules.has(Feature::NamedAccounts) => {
-                named.end_overdue(wall, &mut effects.events)
+                named.end_overdue(wall, rules, &mut effects.events)
             }
             Command::Split { wall, step } if rules.has(Feature::Splits) => {
                 let status = named.split(wall, step, &mut effects.events);
@@ -365,6 +365,19 @@ impl Bank {
     /// floor of the shard's own sessions, which only a restore or a recovery changes.
     pub fn split_status(&self) -> SplitStatus {
         self.ledger().split_status(self.sessions().floor(self.shard))
+    }
+
+    /// The work of applying the outcomes in `blocks` beyond that for their bytes (Q6). The commit
+    /// of a named transaction writes the event of the entry in its lock.
+    pub(crate) fn outcome_work(&self, blocks: &Value) -> usize {
+        let mut work = 0;
+        for block in command::blocks(&blocks.0).flatten() {
+            if let Command::Outcome { range, stamps: [_, ..], .. } = block {
+                let entries = self.locks().general_in(range).filter_map(|lock| Some(lock.ledger()?.entry()));
+                work += entries.map(|entry| entry.bytes.len() + entry.extra_work()).sum::<usize>();
+            }
+        }
+        work
     }
 
     /// The number of transactions in doubt that lock an account.

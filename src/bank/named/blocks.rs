@@ -49,9 +49,9 @@ impl Ledger {
         events: &'a mut EventBuffer,
         commits: &'a mut u64,
     ) -> EntryBlock<'a, impl Iterator<Item = LedgerEntry<'a>>> {
-        self.end_overdue(block.wall, events);
+        self.end_overdue(block.wall, rules, events);
         let batch_size = Ledger::LOOK_AHEAD.min(block.range.count as usize);
-        let resolved = smallvec::from_elem(ResolvedEntry::default(), batch_size);
+        let resolved = SmallVec::from_elem(ResolvedEntry::default(), batch_size);
         EntryBlock {
             ledger: self,
             events,

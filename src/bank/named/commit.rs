@@ -9,12 +9,14 @@ use super::keys::{
 use super::plan::{LedgerPlan, OwnKey};
 use super::{Ledger, LedgerLock, NamedLeg, NamedReservation, ResolvedEntry};
 use crate::bank::command::LedgerEntry;
+use crate::bank::levels::Feature;
+use crate::base::config::Rules;
 use crate::base::types::ShardId;
 use crate::ledger::{Account, Kind, Limit, Stamp, State};
 
-/// The maximum number of overdue reservations that one block ends, not counting those whose keys
-/// the block's entries use.
-const MAX_ENDED: usize = 4096;
+/// The maximum number of overdue reservations that one slot ends, not counting those whose keys the
+/// slot's entries use.
+pub(super) const MAX_ENDED: usize = 4096;
 const NANOS_PER_SECOND: u64 = 1_000_000_000;
 
 impl Ledger {
@@ -233,28 +235,32 @@ impl Ledger {
         reservation
     }
 
-    /// Ends up to [`MAX_ENDED`] reservations that are overdue at the wall time `wall` (L4).
-    pub(in crate::bank) fn end_overdue(&mut self, wall: u64, events: &mut EventBuffer) {
+    /// Ends the reservations that are overdue at the wall time `wall` (L4), until the slot has
+    /// ended [`MAX_ENDED`].
+    pub(in crate::bank) fn end_overdue(&mut self, wall: u64, rules: Rules, events: &mut EventBuffer) {
         // G1: a child ends no reservations before its cut. It copies their ends from its parent.
         if !self.has_buckets() {
             return;
         }
-        for _ in 0..MAX_ENDED {
+
+        let ended = if rules.has(Feature::ExpiriesPerSlot) { events.overdue_ended } else { 0 };
+        for _ in ended..MAX_ENDED {
             let Some((_, key)) = self.reservations.first_deadline().filter(|(until, _)| *until <= wall)
             else {
                 break;
             };
             self.expire(wall, key, events);
+            events.overdue_ended += 1;
         }
     }
 
-    /// Returns the number of reservations that [`Ledger::end_overdue`] would end.
+    /// Returns the number of reservations that [`Ledger::end_overdue`] would end in a new slot.
     pub(crate) fn count_overdue(&self, wall: u64) -> usize {
         self.reservations.deadlines().take(MAX_ENDED).take_while(|until| *until <= wall).count()
     }
 
     /// Ends the reservation under a request's key if it is overdue. [`Ledger::end_overdue`] may
-    /// have left it for a later block.
+    /// have left it for a later slot.
     pub(in crate::bank) fn end_if_overdue(
         &mut self,
         wall: u64,

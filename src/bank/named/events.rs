@@ -433,6 +433,8 @@ pub struct EventBuffer {
     bytes: Vec<u8>,
     index_records: Vec<IndexRecord>,
     pub(super) releases: Vec<Release>,
+    /// The number of reservations that the slot has ended in the order of their deadlines.
+    pub(super) overdue_ended: usize,
     /// The size of the last events, which have neither their checksums nor a place in the hash
     /// chain yet.
     unsealed_bytes: usize,
@@ -589,6 +591,7 @@ impl EventBuffer {
         self.bytes.clear();
         self.index_records.clear();
         self.releases.clear();
+        self.overdue_ended = 0;
     }
 }
 

@@ -86,6 +86,12 @@ impl<L: Lock> LockTable<L> {
         self.plain.iter().map(|(id, lock)| (id, LockRef::only(lock))).chain(self.general.iter())
     }
 
+    /// Returns the general locks of the transactions in `range` that have one.
+    pub(crate) fn general_in(&self, range: TxnRange) -> impl Iterator<Item = LockRef<'_, L>> {
+        let mut cursor = self.general.cursor();
+        range.seqs().filter_map(move |seq| cursor.get(range.id(seq)))
+    }
+
     /// Whether any transaction of `session` holds a lock.
     pub(crate) fn has(&self, session: Session) -> bool {
         self.plain.has(session) || self.general.has(session)

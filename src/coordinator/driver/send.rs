@@ -96,7 +96,10 @@ impl Driver {
             }
             frame.counts.push(self.put_blocks(&self.links[index], kind, &mut frame.blocks));
             frame.tasks.push(id);
-            if let TaskKind::Commit(Request::Prepare(_) | Request::PrepareAndDecide(_)) = kind {
+            if let TaskKind::Commit(
+                Request::Prepare(_) | Request::PrepareAndDecide(_) | Request::Outcome(_),
+            ) = kind
+            {
                 frame.task_bytes += self.task_bytes(kind);
             }
             if let TaskKind::Commit(request) = kind {
@@ -254,7 +257,7 @@ impl Driver {
 struct SubmitFrame {
     blocks: Vec<u8>,
     tasks: SmallVec<TaskId, 4>,
-    /// The size for which the transactions count, which includes their work (Q6).
+    /// The size for which the transactions and outcomes count, which includes their work (Q6).
     task_bytes: usize,
     /// The number of blocks of each task.
     counts: Vec<BlockCount>,

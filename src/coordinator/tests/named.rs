@@ -195,3 +195,22 @@ fn small_edits_fill_a_request_by_their_work() {
     }
     assert_eq!(entries, 500);
 }
+
+#[test]
+fn outcomes_fill_a_request_by_the_work_of_their_transactions() {
+    let mut world = World::client();
+    let mut votes = Vec::new();
+    for tag in 0..3 {
+        let [from, to] = [1, 2].map(account_in);
+        let first = ledger::Request::transfer(&tag.to_string(), &from, &to, Amount(1));
+        let list = (1..3000).fold(first, |list, _| list.and_transfer(&from, &to, Amount(1)));
+        let sent = world.turn([Input::Submit { tag, op: Op::ledger(list) }]).send;
+        votes.extend([S1, S2].map(|s| vote(&sent, s, stamped(TxnStatus::Yes, 5, s.0))));
+    }
+
+    let mut sent = world.turn(votes).send;
+    sent.extend(world.later(Duration::from_millis(2), []).send);
+    let requests =
+        sent.iter().filter(|(to, request)| *to == S1 && matches!(request, ShardRequest::Submit { .. }));
+    assert_eq!(requests.count(), 3, "Q6");
+}

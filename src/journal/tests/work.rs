@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::*;
 use crate::bank::named::JournalEvent;
 use crate::coordinator::message::ServerRefusal;
-use crate::ledger::{Direction, Kind, Metadata, Request, Selection, Subject};
+use crate::ledger::{Direction, Kind, Metadata, Request, Scope, Selection, Subject};
 
 /// Sets as many pairs as a request may have, all with `value`.
 fn with_all_pairs(request: Request, value: &str) -> Request {
@@ -128,34 +128,78 @@ fn a_journal_that_hangs_counts_as_a_full_disk() {
     );
 }
 
-#[test]
-fn a_search_by_two_common_pairs_leaves_the_pool_and_lets_a_sum_pass() {
-    // A full statement may take more steps than this search, and stays in the pool.
-    const PAYMENTS: u32 = 2000;
-    let mut server = Server::new(2, Limits { journal_file_bytes: 1 << 18, ..Limits::default() });
+fn server_with_large_files() -> Server {
+    Server::new(2, Limits { journal_file_bytes: 1 << 18, ..Limits::default() })
+}
+
+/// Makes 2,000 payments in one block, which have the pairs `odd` and `even` in turn. A full
+/// statement may take more steps than a search of these, and stays in the pool.
+fn pay_with_common_pairs(server: &mut Server) {
     let [from, to] = [own(0), own(1)];
-    let range = TxnRange { first: server.range.first + 1, count: PAYMENTS, ..server.range };
-    server.range.first += u64::from(PAYMENTS);
+    let range = TxnRange { first: server.range.first + 1, count: 2000, ..server.range };
+    server.range.first += u64::from(range.count);
     let put_entries = |out: &mut Vec<u8>| {
-        for n in 0..PAYMENTS {
-            let name = ["odd", "even"][n as usize % 2];
-            let payment = pay(&n.to_string(), &from, &to).metadata(name, "");
+        for seq in range.seqs() {
+            let name = ["even", "odd"][seq as usize % 2];
+            let payment = pay(&seq.to_string(), &from, &to).metadata(name, "");
             command::put_entry(out, &payment, "", |_| true);
         }
     };
     server.submit(|out| command::put_ledger(out, range, &BOTH[..1], put_entries));
-    let both = server.done(&pay("both", &from, &to).metadata("odd", "").metadata("even", ""));
+}
 
+/// Lets the pool work on `query`, and then asks for a sum. Returns both answers in their order.
+fn answers_beside_a_sum(server: &mut Server, query: Query) -> Vec<Result<Reading, Unread>> {
     server.runs_reader = false;
-    let pairs = Metadata::default().with("odd", "").with("even", "");
-    let search = Subject::Entries { reference: String::new(), pairs, selection: Selection::ALL };
-    assert_eq!(server.read(search.into(), None), None);
+    assert_eq!(server.read(query, None), None);
     server.readers.pages[0].work();
-    assert_eq!(server.read(Query::Books, None), None, "Q3: the pool has finished the search");
+    assert_eq!(server.read(Query::Books, None), None, "Q3: the pool has finished the query");
 
     server.runs_reader = true;
     server.turn(Input::WallTime(server.wall));
-    let answers = Vec::from_iter(server.outbox.responses.drain(..).map(reading_in));
+    server.outbox.responses.drain(..).map(reading_in).collect()
+}
+
+#[test]
+fn a_search_by_two_common_pairs_leaves_the_pool_and_lets_a_sum_pass() {
+    let mut server = server_with_large_files();
+    pay_with_common_pairs(&mut server);
+    let both = server.done(&pay("both", &own(0), &own(1)).metadata("odd", "").metadata("even", ""));
+    let pairs = Metadata::default().with("odd", "").with("even", "");
+    let search = Subject::Entries { reference: String::new(), pairs, selection: Selection::ALL };
+
+    let answers = answers_beside_a_sum(&mut server, search.into());
     let [Ok(Reading::Books(_)), Ok(Reading::Page(page))] = &answers[..] else { panic!("Q3: {answers:?}") };
     assert_eq!(Vec::from_iter(page.entries.iter().map(|entry| entry.stamp)), [both]);
+}
+
+#[test]
+fn a_search_among_hidden_entries_leaves_the_pool_and_lets_a_sum_pass() {
+    let mut server = server_with_large_files();
+    pay_with_common_pairs(&mut server);
+    for selection in [Selection::ALL, Selection::ALL.reversed()] {
+        let pairs = Metadata::default().with("odd", "");
+        let search = Subject::Entries { reference: String::new(), pairs, selection };
+        let stranger = Scope::of(vec![own(2).to_string()]);
+
+        let answers = answers_beside_a_sum(&mut server, Query::Search(search, stranger));
+        assert_matches!(&answers[..], [Ok(Reading::Books(_)), Ok(Reading::Page(page))] if page.entries.is_empty(), "Q3");
+    }
+}
+
+#[test]
+fn a_page_of_many_steps_leaves_the_pool_and_stays_ahead_of_a_sum() {
+    // Any event up to the outcome of a lock may belong before the first line of a statement.
+    let mut server = server_with_large_files();
+    let vote = server.done(&pay("across", &own(0), &account_in(BOTH[1], 0)));
+    let lock = server.range;
+    let first = server.done(&pay("first", &own(0), &own(1)));
+    for _ in 0..5 {
+        pay_with_common_pairs(&mut server);
+    }
+    server.submit(|out| command::put_stamped_outcome(out, lock, &[Some(vote)]));
+
+    let statement = Query::Statement { account: own(0), selection: Selection::ALL.after(first).count(1) };
+    let answers = answers_beside_a_sum(&mut server, statement);
+    assert_matches!(answers[..], [Ok(Reading::Page(_)), Ok(Reading::Books(_))], "Q3");
 }

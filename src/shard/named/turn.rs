@@ -127,7 +127,7 @@ impl Shard {
         self.services.wall_clocks.agreed()
     }
 
-    /// The work of ending the overdue reservations that the next block may end (Q6).
+    /// The work of ending the overdue reservations that the next slot may end (Q6).
     pub(in crate::shard) fn expiry_work(&self) -> usize {
         self.wall_time().map_or(0, |wall| self.bank.ledger().count_overdue(wall) * EXPIRY_WORK)
     }

@@ -20,7 +20,8 @@ impl Shard {
         blocks: Value,
     ) -> Result<(), ServerRefusal> {
         let admission = Admission::new(&self.settings, self.bank.account_map(), self.bank.rules().level);
-        let size = admission.check(&blocks)?;
+        let mut size = admission.check(&blocks)?;
+        size.extra_work += self.bank.outcome_work(&blocks);
         // T3: the size of this request does not matter. A small one would otherwise overtake the
         // outcomes in a large one that was refused just before.
         if self.requests.bytes() >= self.settings.limits.queue_bytes {
@@ -65,9 +66,7 @@ impl Shard {
         out: &mut Output,
     ) -> Option<(ProposedBatch, Value)> {
         let mut batch = BatchBuilder::new(now, &self.requests, &self.settings.limits);
-        let expiry_work = self.expiry_work();
-        while self.next_request().is_some_and(|next| batch.reserve(next, expiry_work, &self.settings.limits))
-        {
+        while self.next_request().is_some_and(|next| batch.reserve(next, &self.settings.limits)) {
             let mut next = self.requests.pop().expect("the front was just read");
             let opens = next.size.opens;
             if opens > 0 {
@@ -86,6 +85,6 @@ impl Shard {
             self.before_batching(&mut next);
             batch.add(next, self.wall_time(), &self.requests, &self.bank, &self.settings.limits);
         }
-        batch.finish(self.reads.drain().needs_outcomes())
+        batch.finish(self.reads.drain().needs_outcomes(), self.expiry_work())
     }
 }

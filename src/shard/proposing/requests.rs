@@ -329,11 +329,10 @@ impl BatchBuilder {
     }
 
     /// Counts `next` towards the slot's limits, and returns whether it fits. The first request
-    /// always fits. `expiry_work` is the work for the overdue reservations that it may end.
-    pub(crate) fn reserve(&mut self, next: &QueuedRequest, expiry_work: usize, limits: &Limits) -> bool {
+    /// always fits.
+    pub(crate) fn reserve(&mut self, next: &QueuedRequest, limits: &Limits) -> bool {
         self.sequences += next.size.sequences;
-        let expiry_work = if next.size.needs_wall_time { expiry_work } else { 0 };
-        let work = self.batch.work + next.blocks.len() + next.size.extra_work + expiry_work;
+        let work = self.batch.work + next.blocks.len() + next.size.extra_work;
         let is_full = self.sequences > command::MAX_SEQUENCES || work > limits.batch_bytes;
         if is_full && !self.batch.requests.is_empty() {
             return false;
@@ -373,13 +372,19 @@ impl BatchBuilder {
     }
 
     /// Returns the batch and the value to propose, or `None` if no request was added. With
-    /// `needs_outcomes`, the guards in the value accept no in-doubt YES (O2).
-    pub(crate) fn finish(mut self, needs_outcomes: bool) -> Option<(ProposedBatch, Value)> {
+    /// `needs_outcomes`, the guards in the value accept no in-doubt YES (O2). `expiry_work` is the
+    /// work for the overdue reservations that a slot with the wall time ends.
+    pub(crate) fn finish(
+        mut self,
+        needs_outcomes: bool,
+        expiry_work: usize,
+    ) -> Option<(ProposedBatch, Value)> {
         if needs_outcomes {
             command::require_outcomes(&mut self.bytes);
         }
         if let Some(wall_time) = self.batch.wall_time {
             command::set_wall_time(&mut self.bytes, wall_time);
+            self.batch.work += expiry_work;
         }
         let value = match self.last? {
             // A single request needs no copy.

@@ -3,8 +3,9 @@
 
 use super::wall_clock::{TODAY, account_in, clock, submit};
 use super::*;
+use crate::bank::command::named::work::EXPIRY_WORK;
 use crate::base::config::limits::TURN_WORK;
-use crate::ledger::{Amount, Limit, Metadata, Request};
+use crate::ledger::{Amount, Limit, Metadata, Request, Stamp};
 use crate::paxos::message::Accept;
 
 /// Submits `requests` in one block, from the sequence number `first` on.
@@ -43,27 +44,59 @@ fn small_edits_fill_a_slot_and_the_window_by_their_work() {
 }
 
 #[test]
-fn each_request_is_charged_for_the_overdue_reservations_that_it_may_end() {
+fn each_slot_is_charged_for_the_overdue_reservations_that_it_may_end() {
+    const HOLDS: u64 = 1000;
     let account = account_in(ShardId(1));
     let hold = |key: u64| {
         Request::hold(&key.to_string(), &account, &account.world(), Amount(1), Duration::from_secs(1))
     };
     let mut requests = vec![Request::open(&account, Limit::NONE)];
-    requests.extend((0..1000).map(hold));
+    requests.extend((0..HOLDS).map(hold));
     let (mut shard, now) = leader_of_three();
     open_entries(&mut shard, now, TODAY, vec![block(1, &requests)]);
     decide(&mut shard, now, 1);
 
-    let payments = |first: u64| {
-        let payment = |n: u64| block(n, &[Request::deposit(&n.to_string(), &account, Amount(1))]);
-        Vec::from_iter((first..first + 3).map(payment))
-    };
-    assert_eq!(open_entries(&mut shard, now, TODAY, payments(2000)), [3]);
-    decide(&mut shard, now, 2);
-
     let later = now + Duration::from_millis(100);
-    let open = open_entries(&mut shard, later, TODAY + 2_000_000_000, payments(3000));
-    assert!(open.starts_with(&[1, 1, 1]), "Q6: {open:?}");
+    let mut open = Vec::new();
+    for n in 2 * HOLDS..2 * HOLDS + limits::WINDOW_SLOTS {
+        let payment = block(n, &[Request::deposit(&n.to_string(), &account, Amount(1))]);
+        open = open_entries(&mut shard, later, TODAY + 2_000_000_000, vec![payment]);
+    }
+    assert_eq!(open.len(), TURN_WORK.div_ceil(HOLDS as usize * EXPIRY_WORK), "Q6: {open:?}");
+}
+
+#[test]
+fn outcomes_fill_a_slot_by_the_work_of_their_locks() {
+    const PAYMENTS: u32 = 100;
+    let [from, to] = [1, 2].map(|shard| account_in(ShardId(shard)));
+    let range = |n: u32| TxnRange {
+        session: Session::new(ShardId(2), 1),
+        first: (2 + n * PAYMENTS).into(),
+        count: PAYMENTS,
+    };
+    let (mut shard, now) = leader_of_three();
+    open_entries(&mut shard, now, TODAY, vec![block(1, &[Request::open(&from, Limit::NONE)])]);
+    decide(&mut shard, now, 1);
+
+    for n in 0..3 {
+        let put_entries = |out: &mut Vec<u8>| {
+            for seq in range(n).seqs() {
+                let payment = Request::transfer(&seq.to_string(), &from, &to, Amount(1));
+                let payment =
+                    (0..Metadata::MAX_PAIRS).fold(payment, |one, name| one.metadata(&name.to_string(), ""));
+                command::put_entry(out, &payment, "", |_| true);
+            }
+        };
+        let prepare =
+            submit(1, |out| command::put_ledger(out, range(n), &[ShardId(1), ShardId(2)], put_entries));
+        open_entries(&mut shard, now, TODAY, vec![prepare]);
+        decide(&mut shard, now, (2 + n).into());
+    }
+    assert_eq!(shard.bank().locks().len(), 3 * PAYMENTS as usize);
+
+    let commits = [Some(Stamp::new(2 * TODAY, ShardId(2))); PAYMENTS as usize];
+    let outcomes = (0..3).map(|n| submit(1, |out| command::put_stamped_outcome(out, range(n), &commits)));
+    assert_eq!(open_entries(&mut shard, now, TODAY, outcomes.collect()).len(), 3, "Q6");
 }
 
 #[test]

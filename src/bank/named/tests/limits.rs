@@ -1,6 +1,7 @@
 //! Limits, the size of a balance, freezing and closing (L1, L6).
 
 use super::*;
+use crate::bank::named::commit::MAX_ENDED;
 use crate::base::config::rules::HIGHEST_LEVEL;
 
 const MAX: i64 = i64::MAX;
@@ -125,5 +126,27 @@ fn only_an_empty_account_is_closed_and_it_stays_so() {
     d1.done("CLOSE a/EUR");
     for line in ["TRANSFER world/EUR a/EUR 1 KEY l FORCE", "UNFREEZE a/EUR", "LIMIT a/EUR 1", "CLOSE a/EUR"] {
         assert_eq!(d1.send(line), No(Cause::Closed), "{line}");
+    }
+}
+
+#[test]
+fn the_blocks_of_a_slot_share_one_limit_on_expiries() {
+    const HOLDS: usize = MAX_ENDED + 10;
+    let mut d1 = TestShard::after(&["OPEN a/EUR LIMIT NONE", "OPEN b/EUR"]);
+    let range = TxnRange { first: d1.range.first + 1, count: HOLDS as u32, ..d1.range };
+    let put_holds = |out: &mut Vec<u8>| {
+        for key in 0..HOLDS {
+            command::put_entry(out, &request(&format!("HOLD a/EUR b/EUR 1 KEY {key} TTL 1")), "", |_| true);
+        }
+    };
+    d1.apply(|out| command::put_ledger(out, range, &[D1], put_holds));
+
+    d1.wall += 2 * SECOND;
+    for expected in [MAX_ENDED, HOLDS - MAX_ENDED] {
+        d1.apply(|out| {
+            command::put_wall_time(out);
+            command::put_wall_time(out);
+        });
+        assert_eq!(d1.effects.events.iter().count(), expected, "Q6");
     }
 }
