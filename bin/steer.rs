@@ -7,8 +7,7 @@ use shardpaxosbank::internal::operate::steer;
 
 use crate::BankOperand;
 
-/// The lowest level that any release has accepted. It never rises, because unit files keep their
-/// flags.
+/// The lowest level that the flag accepts. It never rises, because unit files keep their flags.
 const LOWEST_HELD_LEVEL: i64 = 6;
 
 #[derive(Args)]

@@ -17,7 +17,7 @@
 //! collections and the digest, `command` the blocks of the log, and `participant` the votes and the
 //! locks. `numbered` and `named` are the two kinds of accounts, which are independent of each
 //! other. `apply` joins all of them into a [`Bank`], and `image` serializes a bank for a snapshot.
-//! `levels` says which rules apply to the slots of earlier releases.
+//! `levels` says which rules apply to the slots of each level.
 //!
 //! This module deliberately has no clocks, timeouts or messages. [`crate::shard`] and
 //! [`crate::coordinator`] handle requests and responses.

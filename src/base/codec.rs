@@ -26,8 +26,8 @@ pub(crate) const VERSION: u32 = 20;
 pub(crate) const OLDEST_VERSION: u32 = 19;
 /// The oldest release whose servers, commands and programs work with this one.
 const OLDEST_RELEASE: &str = "0.9.0";
-/// The version in the hellos of all releases from 0.2.0 to 0.9.0. Only the capabilities that follow
-/// such a hello tell them apart.
+/// The version in the hellos of all programs whose newest version is 11 to 19. Only the
+/// capabilities that follow such a hello tell them apart.
 const OLDEST_HELLO_VERSION: u32 = 11;
 /// The number of this release, for error messages.
 const RELEASE: &str = env!("CARGO_PKG_VERSION");
@@ -341,7 +341,7 @@ mod tests {
             encode(&reason, &mut payload);
             decode_rejection(&payload).expect("a text")
         };
-        // The refusals of the releases 0.1.0 and 0.8.0.
+        // The refusals of servers of the wire versions 8 and 18.
         for reason in [
             "S1 turned it away: it speaks wire version 19, this is 8",
             "S1 turned it away: it speaks wire version 19, this is 18; this is release 0.8.0, and the two have \

@@ -55,7 +55,7 @@ pub enum Failure {
     KeysFull,
     /// A new reservation could end much too early, because the clocks of its shard disagree.
     TimeInDoubt,
-    /// A shard follows the rules of an older release, which do not know the request.
+    /// A shard is at a level whose rules do not know the request.
     Unsupported,
     /// The sequence number of an id exceeds `last`, the highest one that a session has.
     SessionFull {

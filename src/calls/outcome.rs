@@ -93,8 +93,7 @@ pub enum ControlOutcome {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Unserved {
     Refused(Reason),
-    /// A shard does not support the operation yet, because one of its servers runs an older
-    /// release. Nothing was sent.
+    /// A shard does not support the operation yet, because its level is too low. Nothing was sent.
     Unsupported,
     /// The operation did nothing, because its pipeline has stopped (O4), or because a lane of the
     /// client library has returned it unsent.

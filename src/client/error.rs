@@ -44,8 +44,7 @@ pub enum Error {
     /// The transaction had no transfers or more than 1000. Nothing was sent.
     #[error("{transfers} transfers; a transaction has 1 to {}", Transfer::MAX_PER_TRANSACTION)]
     TransactionSize { transfers: usize },
-    /// A cluster still follows the rules of an older release, which has no transactions of several
-    /// transfers. This call sent nothing.
+    /// A cluster's level is too low for this request. This call sent nothing.
     #[error("{id} was not sent: {}", Failure::Unsupported)]
     Unsupported { id: TxnId },
     /// The outcome of a request with an idempotency key is unknown, as with [`Error::Unknown`].

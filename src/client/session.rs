@@ -141,7 +141,7 @@ impl Session {
     /// # Errors
     ///
     /// The same as for [`Session::submit`]; [`Error::TransactionSize`]; and [`Error::Unsupported`]
-    /// during an upgrade from a release that has no transactions of several transfers.
+    /// if a cluster's level is too low for the request.
     pub fn submit_transaction(&self, id: TxnId, transfers: &[Transfer]) -> Result<Receipt, Error> {
         self.execute_with_ids(&[ClientIdOp::transaction(id, transfers)?], self.bank.deadline()).remove(0)
     }

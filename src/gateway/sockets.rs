@@ -20,7 +20,7 @@ pub(crate) trait Sockets {
     /// Returns the identity that the other end has proved with its certificate.
     fn login(&mut self, token: usize) -> Result<Login, LoginError>;
 
-    /// Whether the other end runs the last release, which lacks the newest answers.
+    /// Whether the other end speaks only wire version 19, which lacks the newest answers.
     fn is_of_the_last_release(&self, token: usize) -> bool;
 
     /// Returns the address and the login of the other end.

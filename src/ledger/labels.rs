@@ -96,7 +96,7 @@ impl Labels {
         Section(&self.0)
     }
 
-    /// The fields that a stored entry keeps in its section, and that releases before 0.9.0 lack.
+    /// The fields that a stored entry keeps in its section, and that entries below level 9 lack.
     #[inline]
     pub(crate) fn later_fields(&self) -> Section<'_> {
         self.section().after(Tag::LAST_WITH_OWN_FORM)

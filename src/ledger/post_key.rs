@@ -1,8 +1,8 @@
-//! The form in which release 0.5.0 stored the `Idempotency-Key` of a post over HTTP (A5).
+//! The form in which entries below level 8 store the `Idempotency-Key` of a post over HTTP (A5).
 //!
 //! It is a hash among the [labels](super::labels), which no shard examines. Its stored form is that
-//! of a stamp above [`Stamp::MAX`], which release 0.4.0 keeps without showing it. Posts still carry
-//! it beside their request key, because a gateway of release 0.5.0 may get their retry.
+//! of a stamp above [`Stamp::MAX`], so it shares a field with the stamp of a reversed entry. Posts
+//! carry it beside their request key, because they may be the retry of such an entry.
 
 use crate::base::hash::sha256;
 use crate::base::types::ShardId;

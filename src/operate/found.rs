@@ -147,8 +147,8 @@ fn allow_founding(
         }
     }
 
-    // Voters need no permission, and servers of 0.9.0 wait for none. The last server to get it wins
-    // the election, and clients try the first server of a cluster first.
+    // Voters need no permission, and servers of wire version 19 wait for none. The last server to
+    // get it wins the election, and clients try the first server of a cluster first.
     answers.retain(|status| status.role == ServerRole::Learner && !status.runs_the_last_release());
     let mut obstacle = None;
     for status in answers.into_iter().rev() {

@@ -72,7 +72,7 @@ pub fn lead(path: &Path, name: &str) -> Result<String, CommandError> {
 ///
 /// # Errors
 ///
-/// A server is down or runs an earlier release, the user declines, or a cluster decides nothing.
+/// A server is down or lacks that level, the user declines, or a cluster decides nothing.
 pub fn raise_level(path: &Path, is_confirmed: bool) -> Result<String, CommandError> {
     let context = &configuration::load_current(path)?.context;
     let statuses = poll::ask_all(context);
@@ -103,8 +103,8 @@ pub fn raise_level(path: &Path, is_confirmed: bool) -> Result<String, CommandErr
     )))
 }
 
-/// Refuses a server of an earlier release. It would hold back its own cluster, while the others
-/// rise beyond return.
+/// Refuses a server that lacks the highest level. It would hold back its own cluster, while the
+/// others rise beyond return.
 fn check_release(status: &Status) -> Result<(), CommandError> {
     if status.runs_the_last_release() {
         return Err(CommandError::failure(format!(

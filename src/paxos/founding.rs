@@ -23,8 +23,8 @@
 //!   majority is enough. A majority is also enough for the leaders of later ballots: the first
 //!   leader may have decided the entry and died before it told anybody.
 //!
-//! Directories that one command formats together, and those that release 0.1.0 formatted, are known
-//! to be founders, and no entry names them. An entry would protect nothing: every disk that
+//! Directories that one command formats together, and those that were created in format 7, are
+//! known to be founders, and no entry names them. An entry would protect nothing: every disk that
 //! `--format` formats later is provisional, and does not vote until it is readmitted.
 //!
 //! The first start of a bank therefore needs every server of a cluster for a moment. Without a

@@ -73,7 +73,7 @@ impl MemoryBuilder {
         self
     }
 
-    /// Starts from the logs of an older release. With `are_full`, they have filled their disks.
+    /// Starts from logs below the serving level. With `are_full`, they have filled their disks.
     pub fn old_logs(mut self, are_full: bool) -> MemoryBuilder {
         self.options.has_old_logs = true;
         self.options.has_full_logs = are_full;

@@ -50,13 +50,13 @@ use crate::base::types::ShardId;
 use crate::base::types::{Ballot, NodeId, Origin, Slot, named_enum};
 
 /// The version of all files that this release writes. Version 8 has the layout of version 7, but
-/// its logs and snapshots may contain entries and parts that releases before 0.2.0 do not know.
+/// its logs and snapshots may contain entries and parts that a reader of version 7 does not know.
 pub(super) const VERSION: u32 = 8;
 /// The oldest version that this release reads.
 pub(super) const OLDEST_VERSION: u32 = 7;
 
 /// Whether this release reads a version. A directory may contain files of several versions. Its
-/// identity has the newest one, so that earlier releases refuse the whole directory.
+/// identity has the newest one, so that a reader of an older version refuses the whole directory.
 fn is_readable(version: u32) -> bool {
     (OLDEST_VERSION..=VERSION).contains(&version)
 }

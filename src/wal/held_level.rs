@@ -1,8 +1,8 @@
 //! The *held level*: a level of rules that an operator does not want the cluster to exceed, so that
 //! its servers can go back to an earlier release.
 //!
-//! The level is stored in the name of an empty file, such as `hold-9`, which earlier releases
-//! ignore. A restart without the operator's flag therefore does not make an upgrade final.
+//! The level is stored in the name of an empty file, such as `hold-9`, which needs no new format of
+//! the directory. A restart without the operator's flag therefore does not make an upgrade final.
 
 use std::io;
 

@@ -2,9 +2,10 @@
 //! which is the sync point (W3).
 //!
 //! One file holds both copies: first the block of the identity, then the two slots of the sync
-//! point. The file is named like an unfinished segment, with a number that no segment has. Releases
-//! without second copies remove such a file when they open a directory, so a copy is never older
-//! than its original. A directory without the file can be opened too, and the file is then created.
+//! point. The file is named like an unfinished segment, with a number that no segment has. A reader
+//! of format 7 keeps no second copies. It removes such a file when it opens a directory, so a copy
+//! is never older than its original. A directory without the file can be opened too, and the file
+//! is then created.
 
 use std::io;
 
@@ -141,7 +142,8 @@ fn as_fault(file: &str, e: StorageError) -> FileFault {
 }
 
 /// Raises the format version of the file `identity` to the current one. This must be durable before
-/// anything else is written, because earlier releases may not understand the new content.
+/// anything else is written, because a reader of the old version may not understand the new
+/// content.
 ///
 /// Only the version changes, and the checksum does not cover it. An interrupted write therefore
 /// leaves either the old file or the new one.

@@ -168,7 +168,8 @@ fn the_raise_level_of_0_9_0_does_not_end_a_hold() {
     assert_eq!([19, 20].map(is_held_after), [true, false], "P8");
 }
 
-/// Releases 0.2.0 to 0.9.0 all send a hello of version 11. Only their capabilities differ.
+/// Programs of the wire versions 11 to 19 all send a hello of version 11. Only their capabilities
+/// differ.
 #[test]
 fn openers_of_releases_before_0_9_0_are_refused_with_the_remedy() {
     let mut bank = Bank::start();

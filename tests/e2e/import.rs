@@ -255,8 +255,8 @@ fn a_reservation_that_spans_two_exports_pays_once() {
         import_text(&all, &part.concat(), &[]).with_code(0);
         assert_eq!(sorted_accounts(&all), ["c:p/E,-6,0,open"]);
     }
-    // Release 0.4.0 has booked this bank's last entry as a forced transfer in another bank, and
-    // its export comes back.
+    // An import at level 6 has booked this bank's last entry as a forced transfer in another bank,
+    // and its export comes back.
     let exported = export(&all, &[]);
     let stamp = exported.lines().last().and_then(|row| row.split(',').next()).expect("the payment");
     let returned =

@@ -179,7 +179,7 @@ fn a_restored_directory_takes_no_part_in_the_copied_bank() {
     all.kill(1);
     eventually("S3 makes no majority", || balance(&all, 1).starts_with("-NOQUORUM").then_some(()));
 
-    // Release 0.2.0 restores directories without a founding. Their digests give them away.
+    // A restored directory may lack the founding. Its digests give it away.
     restart(&mut all, &[1]);
     all.kill(3);
     copy(&Path::new(&restored).join("S3"), &all.place(3));

@@ -1,5 +1,5 @@
-//! An import gives each row the key and the fingerprint that release 0.9.0 gave it. With others, it
-//! would book the rows of an imported file again.
+//! An import gives each row its recorded key and fingerprint. With others, it would book the rows
+//! of an imported file again.
 //!
 //! The files of `tests/imports` vary in encoding, separator, line ends, quotes, padding, titles,
 //! and the spelling of dates and amounts. `0.9.0.json` has what `bank export --json` showed after

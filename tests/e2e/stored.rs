@@ -104,7 +104,7 @@ impl Sample {
     fn check(&self, all: &Processes) {
         let mut guest = Guest::of(all, 1);
         for Told { id, transfer, outcome } in &self.transactions {
-            // Releases up to 0.2.0 answered with a simple string.
+            // The samples up to level 4 have a simple string as the answer.
             assert_eq!(guest.ask(&format!("TXN {id}")), outcome.trim_start_matches('+'), "{id}");
             if let Some(transfer) = transfer {
                 let said = guest.ask(&format!("TRANSFER {transfer} ID {id}"));
@@ -202,9 +202,8 @@ fn directories_of_earlier_releases_open_and_reach_the_newest_level() {
         let parts = if sample.replies.is_empty() { 1 } else { 2 };
         assert_eq!(verified.out.matches("sound").count(), parts * all.running.len(), "{}", verified.out);
 
-        // Under the rules of the last release, the newest ones, and from a log that contains both.
-        // The larger banks of later releases take long to check, so `make test` starts them only
-        // once.
+        // At the serving level, at the highest one, and from a log that contains both. The larger
+        // banks of later releases take long to check, so `make test` starts them only once.
         let levels: &[u32] = match cfg!(feature = "full") || sample.replies.is_empty() {
             true => &[SERVING_LEVEL, HIGHEST_LEVEL, HIGHEST_LEVEL],
             false => &[HIGHEST_LEVEL],
@@ -243,7 +242,8 @@ fn backups_of_earlier_releases_are_restored() {
             run(&["audit", "--backup", &from]).with_code(0);
         }
         let mut restore = vec!["restore", &from, "--to", &to, "--cluster-id", &sample.cluster_id];
-        // A follower of 0.9.0 has not recorded whether the numbered accounts have changed.
+        // A follower of wire version 19 has not recorded whether the numbered accounts have
+        // changed.
         if run(&["backup", "verify", &from]).with_code(0).out.contains("needs --numbered-from-image") {
             assert!(copy.join("followed").exists());
             run(&restore).with_code(2);

@@ -1,4 +1,4 @@
-//! A bank stays up while its level rises, and data of earlier releases is raised before it serves.
+//! A bank stays up while its level rises, and data below level 9 is raised before it serves.
 
 use std::ops::RangeInclusive;
 use std::path::Path;
@@ -74,8 +74,8 @@ fn upgrade(all: &mut Processes, server: usize) {
     all.listens(server);
 }
 
-/// Starts one server, which holds the level of the last release. `clients` are the lines of that
-/// table in its configuration.
+/// Starts one server, which holds level 9. `clients` are the lines of that table in its
+/// configuration.
 fn held_server(clients: &str) -> Processes {
     let builder = Processes::builder().servers(1).settings(&format!("[clients]\n{clients}"));
     let all = builder.start_with(|_, mut command| {

@@ -1,4 +1,4 @@
-//! Writes the logs that a bank of an earlier release has left, with requests that a test chooses.
+//! Writes the logs of a bank below the serving level, with requests that a test chooses.
 
 use std::collections::BTreeSet;
 use std::time::SystemTime;
@@ -12,8 +12,7 @@ use shardpaxosbank::types::{Ballot, NodeId, Origin, Record, Session, ShardId, Sl
 
 use super::processes::Processes;
 
-/// A bank at the level of release 0.3.0, in which each shard gets only its own transfers of a
-/// transaction.
+/// A bank at level 5, in which each shard gets only its own transfers of a transaction.
 pub struct OldBank {
     topology: Topology,
     banks: Vec<Bank>,

@@ -20,7 +20,7 @@ export type Failed = Refused | OutcomeUnknown;
 
 export async function submit(servers: Servers, write: Write, options: WriteOptions): Promise<Receipt> {
   const call = new Call(servers, OutcomeUnknown, options);
-  // Release 0.9.0 does not know the field for `keepKey`, and keeps every key.
+  // A server without final refusals does not know the field for `keepKey`, and keeps every key.
   for (let keepKey = options.keepKey; ; keepKey = false) {
     try {
       return await call.send(request(write, keepKey));
@@ -121,7 +121,7 @@ async function sendBatch(call: Call, slots: Slot[], keepKey?: boolean): Promise<
       return;
     }
 
-    // Release 0.9.0 does not know the field, and keeps every key.
+    // A server without final refusals does not know the field, and keeps every key.
     if (keepKey && responses.every((one) => "code" in one && one.status === 400 && one.final === undefined)) {
       keepKey = false;
       continue;

@@ -274,7 +274,7 @@ impl VoteNote {
 /// The `word` of a note whose refusal is final.
 const IS_FINAL: u64 = 1;
 /// The `detail` of a difference has the original's shard below this bit, and the field from it on.
-/// That is beyond every mention, so a coordinator of the last release blames the key's owner.
+/// That is beyond every mention, so a coordinator of wire version 19 blames the key's owner.
 const FIELD_SHIFT: u32 = 12;
 
 impl From<Difference> for VoteNote {

@@ -110,7 +110,8 @@ pub struct EventDetails {
     /// its `HOLD`.
     pub held_reference: Option<u64>,
     /// Whether a `POST` or `VOID` without a memo shows the memo of its `HOLD`. Only a `HOLD` with a
-    /// reference passes its memo on, so the requests of earlier releases keep their entries.
+    /// reference passes its memo on, so the requests in logs from before references keep their
+    /// entries.
     pub has_held_memo: bool,
 }
 

@@ -303,8 +303,8 @@ impl KeyFinding {
         })
     }
 
-    /// Adds the finding for the request key to this one, which is for the first key. Servers of the
-    /// last release would misread the flags, so only the `rules` that need them get them.
+    /// Adds the finding for the request key to this one, which is for the first key. Servers that
+    /// know only level 9 would misread the flags, so only the `rules` that need them get them.
     pub(crate) fn join(self, of_request_key: KeyFinding, rules: Rules) -> KeyFinding {
         if of_request_key.refusal().is_some() {
             return of_request_key;

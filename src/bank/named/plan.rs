@@ -264,7 +264,8 @@ impl Planning<'_> {
         };
         match (state, first) {
             (RequestKeyState::Taken | RequestKeyState::InDoubt, _) if may_share || is_done => Ok(()),
-            // An older gateway may have made the payment under this very key, and dropped it (A5).
+            // Below level 8, a gateway may have made the payment under this very key, and dropped
+            // it (A5).
             _ if entry.kind.pays() && is_done => Ok(()),
             (RequestKeyState::Cancelled, _) => Err(Cause::Cancelled.into()),
             (RequestKeyState::Taken, Some(Err(PlanRefusal::Pending))) => Err(PlanRefusal::Pending),

@@ -266,8 +266,8 @@ pub enum KeyAnswer {
     /// short for its doubt about the time (L4).
     Late = 0x53,
     /// No money is reserved under the key: it never was, or it was released. A request that needs
-    /// no reservation gets this response if the key was cancelled, because release 0.2.0 knows no
-    /// other response that would stop it.
+    /// no reservation gets this response if the key was cancelled, because level 4 has no other
+    /// response that would stop it.
     Gone = 0x54,
     /// The sender has assumed the wrong buckets for this shard, or the shard is about to split. Any
     /// participant may respond with this, without having looked at the key (G3, G6).

@@ -12,8 +12,8 @@ use crate::base::types::named_enum;
 /// Every shard begins at level 0, the rules of log format 7, so old logs keep their meaning.
 pub const HIGHEST_LEVEL: u32 = 10;
 
-/// The lowest level at which a shard serves, which is that of the last release. Only the bank knows
-/// the lower ones, to replay old logs.
+/// The lowest level at which a shard serves. Every server that the handshake admits supports it.
+/// Only the bank knows the lower ones, to replay old logs.
 pub const SERVING_LEVEL: u32 = 9;
 
 /// The level from which a key names one request, and that request has one outcome (L15, L16).

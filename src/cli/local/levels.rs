@@ -24,8 +24,8 @@ pub(super) fn check_hold(dir: &Path, hold_level: Option<u32>) -> Result<(), Comm
     Ok(())
 }
 
-/// Refuses a bank that the last release is serving at a lower level. No server of this release
-/// would become ready in it.
+/// Refuses a bank that servers of wire version 19 are serving at a lower level. No server of this
+/// release would become ready in it.
 pub(super) fn check_running(context: &Context, path: &Path) -> Result<(), CommandError> {
     let statuses = Vec::from_iter(poll::ask_all(context).values().flatten().cloned());
     check_statuses(&statuses, &context.roster(), path)

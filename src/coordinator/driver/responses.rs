@@ -62,7 +62,7 @@ impl Driver {
             return self.on_late(now, &late, response, clients, out);
         }
         match (response, sent) {
-            // P8: only a leader of the last release answers at such a level.
+            // P8: only a leader of wire version 19 answers at such a level.
             (ShardResponse::Leading { level: ..SERVING_LEVEL, .. }, _) => {}
             (ShardResponse::Leading { request, ballot, decided, level, cuts }, _) => {
                 self.links[index].level.record(request, level);

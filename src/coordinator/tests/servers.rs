@@ -208,7 +208,7 @@ fn the_silence_of_servers_that_nobody_asked_means_nothing() {
     assert_eq!(kinds(&out.send, S2), ["outcome", "transfers"]);
 }
 
-/// A leader of the last release serves at any level, and would misread some of our requests.
+/// A leader of wire version 19 serves at any level, and would misread some of our requests.
 #[test]
 fn a_leader_below_the_serving_level_gets_no_request() {
     let mut world = World::client();

@@ -55,7 +55,7 @@ pub(crate) fn files(dir: &Path, subject: &CertificateSubject) -> [PathBuf; 2] {
 /// # Errors
 ///
 /// They may be another's. On a volume that ignores case, the server `S1` shares its files with a
-/// user `s1` that an earlier release has added.
+/// stored user `s1`, although no new user may have that name.
 pub(crate) fn files_to_change(
     dir: &Path,
     subject: &CertificateSubject,

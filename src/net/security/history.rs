@@ -247,7 +247,7 @@ mod tests {
         User { generation: Some(User::new_generation()), ..User::new(role) }
     }
 
-    /// A file of release 0.2.0, and a bank that has taken it over.
+    /// A file whose users have no versions, and a bank that has taken it over.
     fn file_and_bank() -> (Users, Users) {
         let all = [("operator", UserRole::Operator), ("shop", UserRole::Transfer)];
         let by_name = all.map(|(name, role)| (name.to_string(), User::new(role))).into();

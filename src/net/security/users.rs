@@ -24,8 +24,8 @@ use crate::ledger::Account;
 
 pub(crate) const FILE: &str = "users.toml";
 
-/// Releases up to 0.9.0 have written some lines after this prefix, which hid them from release
-/// 0.2.0. Such a line looks like a comment, but is in force.
+/// Stored files may have lines after this prefix, which is read but never written. Such a line
+/// looks like a comment, but is in force.
 const HIDDEN: &str = "#: ";
 
 /// The maximum length of a user's name.
@@ -177,7 +177,8 @@ pub struct User {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub password: Option<String>,
     /// Distinguishes this user from earlier ones of the same name, whose certificates have another
-    /// generation. The first operator and users that release 0.2.0 added have none.
+    /// generation. The first operator has none, and neither has a user from a file without
+    /// generations.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub generation: Option<String>,
 }

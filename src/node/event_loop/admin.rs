@@ -319,8 +319,8 @@ impl<D: SharedDisk> Node<D> {
                 inputs.push(Input::HandOver(to));
                 return self.operator.pending.handovers.push(reply);
             }
-            // The command of 0.9.0 asks for level 9, which no hold prevents. Its operator has not
-            // agreed to a level from which there is no way back (P8).
+            // A command of wire version 19 asks for level 9, which no hold prevents. Its operator
+            // has not agreed to a level from which there is no way back (P8).
             AdminCommand::ReleaseLevel if matches!(reply, ReportDestination::Connection(token) if self.conns.is_of_the_last_release(token)) => {
                 AdminReport::Done
             }

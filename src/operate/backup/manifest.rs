@@ -37,14 +37,15 @@ pub(super) struct Manifest {
     /// The CRC-32C of the content as compact JSON.
     crc32c: u32,
     pub content: ManifestContent,
-    /// The checksum of `details`. Backups of release 0.2.0 and earlier lack both fields.
+    /// The checksum of `details`. Backups of formats 1 and 2 lack both fields.
     details_crc32c: Option<u32>,
     pub details: Option<ManifestDetails>,
     /// The checksum of `lineages`, which has one [`StateLineage`] for each shard. Backups of
-    /// release 0.3.0 and earlier lack both fields.
+    /// formats 1 to 3 lack both fields.
     lineages_crc32c: Option<u32>,
     lineages: Option<Vec<StoredLineage>>,
-    /// The checksum of `facts`. Backups of release 0.9.0 and earlier lack both fields.
+    /// The checksum of `facts`. Both fields are optional in format 4, and earlier formats lack
+    /// them.
     facts_crc32c: Option<u32>,
     pub facts: Option<ManifestFacts>,
 }

@@ -288,7 +288,7 @@ fn id_of(config: &ClusterConfig) -> String {
 }
 
 /// Returns the manifest of the backup in `dir`, or `None` if there is no backup. Fails if `dir`
-/// holds something else, or a backup of another bank or of an earlier release.
+/// holds something else, or a backup of another bank or of format 1 or 2.
 pub(super) fn previous_manifest(config: &ClusterConfig, dir: &Path) -> Result<Option<Manifest>, UpdateError> {
     let other_bank = |cluster_id: &str| {
         let other = print::escape_hidden(cluster_id);

@@ -94,7 +94,7 @@ impl OldSettings {
     }
 
     /// Returns whether a configuration that has to be made up is that of a secured bank. Any sign
-    /// of security suffices, because directories of 0.9.0 do not record it (J15).
+    /// of security suffices, because a secured directory may lack the file that records it (J15).
     ///
     /// # Errors
     ///

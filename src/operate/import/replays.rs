@@ -1,10 +1,10 @@
 //! Sends the requests of a journal marked as replays, if the bank accepts that. Limits, freezes and
 //! ended reservations do not stop a replay (L9).
 //!
-//! Without the flag they are still the same requests, so a later import can finish the work.
-//! Release 0.4.0 had no flag. It forced some payments instead, and gave a `POST` whose reservation
-//! had ended a key derived from its stamp. This module recognises both cases, so that nothing is
-//! paid twice.
+//! Without the flag they are still the same requests, so a later import can finish the work. Level
+//! 6 has no flag. A bank may hold an import of that level, which forced some payments instead, and
+//! gave a `POST` whose reservation had ended a key derived from its stamp. This module recognises
+//! both cases, so that nothing is paid twice.
 
 use super::ImportArgs;
 use super::mistake::Occurrences;
@@ -178,7 +178,8 @@ impl<'a> Replays<'a> {
             // These two are refused if a block of their key or a late `POST` came after them.
             Kind::Hold { .. } => entry.kind == EntryKind::Hold && entry.transfers == *request.transfers,
             Kind::Void => matches!(entry.kind, EntryKind::Void | EntryKind::Expire),
-            // An export of release 0.4.0 has only the state after a freeze.
+            // An export of level 6 may lack the direction of a freeze, and have only the state
+            // after it.
             Kind::Freeze(_) => entry.kind == EntryKind::Freeze && entry.state == Some(State::Frozen),
             _ => false,
         }

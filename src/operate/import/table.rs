@@ -19,11 +19,11 @@ const HEADER_ROWS: usize = 100;
 /// The number of bytes within which the header must begin, because the searched rows are kept in
 /// memory.
 const HEADER_BYTES: usize = 2 << 20;
-/// The header of exports up to release 0.3.0.
+/// The columns with which the header of every export begins. The oldest exports have no others.
 const OLD_EXPORT: [&str; 11] =
     ["stamp", "time", "type", "account", "key", "from", "to", "amount", "date", "memo", "user"];
-/// The columns that later releases have added. Rows appended to an older export have them,
-/// although its header does not.
+/// The further columns of an export. Rows appended to an export with a shorter header have them
+/// too.
 const ADDED_TO_EXPORT: [&str; 5] = ["leg", "ref", "request_key", "metadata", "fingerprint"];
 
 /// A row, interpreted as the header of a CSV file.

@@ -5,12 +5,12 @@
 //! the others.
 //!
 //! The handshake admits no server that lacks [`SERVING_LEVEL`], so a leader assumes that level for
-//! a server that has not reported. It assumes the *founding level* instead, if one command of a
-//! newer release formatted all directories.
+//! a server that has not reported. It assumes the *founding level* instead, if one command
+//! formatted all directories at a higher level.
 //!
-//! The log of a new bank, or of an old release, is below that level. Its leader first finishes the
-//! slots that its election has found, under their own rules. It then proposes nothing but the
-//! raise, and answers no request until that is applied (P8).
+//! The log of a new bank begins below that level, and a stored log may end below it. Its leader
+//! first finishes the slots that its election has found, under their own rules. It then proposes
+//! nothing but the raise, and answers no request until that is applied (P8).
 
 use crate::bank::{Bank, command};
 use crate::base::config::Rules;
@@ -63,7 +63,7 @@ impl RuleChanges {
         let others = settings.peers.iter().map(|peer| self.allowed.get(peer).copied().unwrap_or(assumed));
         let allowed = others.chain(self.allowed.get(&settings.me).copied());
 
-        // The kind of locks may change even if a server is unreachable or runs an older release.
+        // The kind of locks may change even if a server is unreachable or lacks the current level.
         let level = allowed.fold(HIGHEST_LEVEL, u32::min).max(current.level);
         Some(Rules { level, locks: settings.limits.locks }).filter(|wanted| wanted.can_serve())
     }

@@ -123,7 +123,7 @@ fn a_snapshot_under_newer_rules_stops_the_server() {
     }
 }
 
-/// S3 was started with an older release, and has stopped because of the rules.
+/// S3 lacks the level of its cluster, and has stopped because of the rules.
 #[test]
 fn an_outdated_server_prevents_no_change_of_the_locks() {
     let (shard, now) = leader_of_three();
@@ -133,7 +133,8 @@ fn an_outdated_server_prevents_no_change_of_the_locks() {
     assert!(out.events.contains(&Event::RulesProposed(exclusive)));
 }
 
-/// Release 0.2.0 recorded no level, and a server of that release may be down during an upgrade.
+/// A directory may record no level, or a lower one. A server that was founded with it may be down
+/// during an upgrade.
 #[test]
 fn only_the_directory_tells_the_founding_level() {
     for recorded in [None, Some(HIGHEST_LEVEL - 1)] {

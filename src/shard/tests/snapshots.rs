@@ -4,8 +4,8 @@ use super::*;
 use crate::shard::disk_reads::DiskRead;
 use crate::support::bulk::MAX_PARTS;
 
-/// Sends a snapshot to a far server. With `keeps_only_latest`, the sender queues one request, like
-/// release 0.6.0. Returns the numbers of pieces and of round trips.
+/// Sends a snapshot to a far server. With `keeps_only_latest`, the sender queues one request.
+/// Returns the numbers of pieces and of round trips.
 fn send_snapshot(keeps_only_latest: bool) -> (usize, usize) {
     let topology = Topology { accounts: 600, ..THREES };
     let timeouts = Timeouts::default();

@@ -63,8 +63,8 @@ impl ShardMilestone {
     }
 
     /// Advances this milestone to `other`, if both belong to the same history. A milestone without
-    /// a founding may come from a bank of release 0.2.0 from which the current bank was restored,
-    /// so it never advances a milestone that has a founding.
+    /// a founding may come from a bank that recorded none, and from which the current bank was
+    /// restored, so it never advances a milestone that has a founding.
     pub(crate) fn raise(&mut self, other: ShardMilestone) {
         if self.founding.is_none() || self.founding == other.founding {
             self.founding = other.founding;

@@ -248,7 +248,7 @@ impl Simulation {
         for id in &servers {
             self.world.check_seals(*id);
         }
-        // A shard whose cluster has a server of an old release accepts no queries.
+        // A shard that has lost a part of its journal cannot answer every query.
         if complete.len() == roster.shards().count() {
             self.read_everything();
         }

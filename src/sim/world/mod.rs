@@ -78,7 +78,7 @@ pub struct Options {
     /// The servers that formatted their own disks when they first started. One command formatted
     /// all other disks together (W3).
     pub provisional: BTreeSet<NodeId>,
-    /// Whether the founding clusters start from the logs of an older release. None of their disks
+    /// Whether the founding clusters start from logs below the serving level. None of their disks
     /// may be provisional.
     pub has_old_logs: bool,
     /// Whether these logs have filled the disks, so that only their reserve is left.

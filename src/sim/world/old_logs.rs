@@ -1,9 +1,9 @@
-//! The logs that an older release has left on the disks when a run begins (P8).
+//! The old logs that are on the disks when a run begins (P8).
 //!
 //! Each shard is at a random level below the one at which it serves. The old bank stopped in the
 //! middle of its work: transactions are in doubt, servers know different slots as decided, and a
-//! minority has voted for further ones. The logs have only the blocks of the first release, which
-//! every level applies.
+//! minority has voted for further ones. The logs have only the blocks of level 0, which every level
+//! applies.
 
 use crate::bank::command::{self, TxnRange};
 use crate::base::config::rules::SERVING_LEVEL;

@@ -11,7 +11,7 @@ use crate::sim::workload::SplitMix64;
 /// By default, every server has the same configuration, holds no level, and is no witness.
 #[derive(Clone, Default, Debug)]
 pub struct Rollout {
-    /// The servers that at first hold the level of the last release.
+    /// The servers that at first hold the lowest level at which a shard serves.
     holding: BTreeSet<NodeId>,
     /// From this time on, servers start without their hold.
     upgrade_at: Time,

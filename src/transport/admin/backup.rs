@@ -47,7 +47,7 @@ pub enum BackupRequest {
         length: u32,
     },
     /// Like `Head`, and also requests the digests of the same state, and the lineups. Servers of
-    /// 0.9.0 know neither this request nor the following ones.
+    /// wire version 19 know neither this request nor the following ones.
     HeadWithDigests {
         followed: u64,
     },
@@ -134,15 +134,15 @@ pub struct JournalHead {
     /// The time to which the shard can advance, unless it lacks clocks or disk space for that.
     pub wall: Option<u64>,
     pub is_leader: bool,
-    /// Sent separately, and not by servers of 0.9.0.
+    /// Sent separately, and not by servers of wire version 19.
     #[serde(skip)]
     pub digests: Option<StateDigests>,
-    /// The latest lineups that the server knows. Servers of 0.9.0 send none.
+    /// The latest lineups that the server knows. Servers of wire version 19 send none.
     #[serde(skip)]
     pub lineups: Lineups,
 }
 
-/// Appends the lineups to a [`JournalHead`], whose own layout is that of 0.9.0.
+/// Appends the lineups to a [`JournalHead`], whose own layout is that of wire version 19.
 mod with_lineups {
     use serde::{Deserialize, Deserializer, Serialize, Serializer};
 

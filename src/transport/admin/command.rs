@@ -76,8 +76,8 @@ pub enum AdminCommand {
     Wal,
     /// Ends the server's hold on the level, so that its cluster can rise to that of its release.
     ReleaseLevel,
-    /// Allows the server to found its shard, until its process ends (W3). Servers of 0.9.0 cannot
-    /// decode it.
+    /// Allows the server to found its shard, until its process ends (W3). Servers of wire version
+    /// 19 cannot decode it.
     Found,
     /// A leader proposes this step after the lineup with `version`. The status shows whether it
     /// has taken effect.

@@ -103,7 +103,7 @@ named_enum! {
         Rejoining => "rejoining",
         /// A connected server has another `max_clock_offset_ms` than this one (L12).
         OffsetsDiffer => "offsets-differ",
-        /// A peer of the last release holds the cluster below the level at which this one serves
+        /// A peer of wire version 19 holds the cluster below the level at which this one serves
         /// (P8).
         LevelTooLow => "level-too-low",
         /// This server has an empty disk, knows of no bank, and waits for `bank found` (W3).

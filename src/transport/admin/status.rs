@@ -287,7 +287,7 @@ impl Status {
         }
     }
 
-    /// Whether the server runs 0.9.0, the only earlier release that this one talks to.
+    /// Whether the server speaks only wire version 19, the oldest that the handshake admits.
     pub(crate) fn runs_the_last_release(&self) -> bool {
         self.wire_version.is_some_and(|newest| newest < VERSION)
     }

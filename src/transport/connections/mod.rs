@@ -256,7 +256,7 @@ impl Conns {
         self.conns.get(&token).map_or_else(|| "somebody".into(), Conn::name)
     }
 
-    /// Whether the other end of a connection runs 0.9.0.
+    /// Whether the other end of a connection speaks only wire version 19.
     pub(crate) fn is_of_the_last_release(&self, token: usize) -> bool {
         self.conns.get(&token).is_some_and(|conn| conn.version < VERSION)
     }
@@ -271,8 +271,8 @@ impl Conns {
         self.conns.get(&token)?.timeouts
     }
 
-    /// Tells this end's version to the server that has dialled the connection. A gateway of release
-    /// 0.9.0 keeps its windows narrow without it (Q3).
+    /// Tells this end's version to the server that has dialled the connection. A gateway of wire
+    /// version 19 keeps its windows narrow without it (Q3).
     pub(crate) fn return_capabilities(&mut self, token: usize) {
         let capabilities = self.capabilities;
         self.send(token, kind::CAPABILITIES, &capabilities);

@@ -11,8 +11,8 @@
 //! The rest of the program has *working types* with one variant for each idea. This folder
 //! implements `Serialize` and `Deserialize` for them by way of the frozen layouts, so a message is
 //! converted where it enters or leaves a socket. Types inside the messages that have never changed
-//! derive their layouts. `tests/frames` has messages that the last release has encoded, and the
-//! tests check all types against them.
+//! derive their layouts. `tests/frames` has recorded messages of wire version 19, and the tests
+//! check all types against them.
 //!
 //! # Splits
 //!

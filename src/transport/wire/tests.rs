@@ -1,6 +1,6 @@
-//! Checks the layouts against the messages in `tests/frames`, which the last release has encoded.
-//! A file begins with the newest wire version of its release. Each further line has a kind, a
-//! payload in hexadecimal, and the value as the release printed it.
+//! Checks the layouts against the recorded messages in `tests/frames`. A file begins with the
+//! newest wire version of its release. Each further line has a kind, a payload in hexadecimal, and
+//! the value as the release printed it.
 
 #[cfg(feature = "full")]
 mod invent;
@@ -64,8 +64,8 @@ fn recorded(kind: &str) -> Vec<Recorded> {
     all
 }
 
-/// The beginnings of the commands and reports that release 0.9.0 exchanges only with releases
-/// before it. Their variants are retired.
+/// The beginnings of the commands and reports that are exchanged only below wire version 19. Their
+/// variants are retired.
 const RETIRED: [&str; 8] = [
     "admin Log",
     "admin KeyedLog",
@@ -108,7 +108,7 @@ impl Recorded {
     fn assert_means(&self, value: &impl Debug) {
         let text = format!("{value:?}");
         let mut own = words(&text);
-        // Release 0.9.0 prints these two fields as options. They are sent beside their types.
+        // The recording shows these two fields as options. They are sent beside their types.
         let printed =
             self.printed.replace("tally: None", "tally").replace("hears_parent: None", "hears_parent");
         for word in words(&printed) {

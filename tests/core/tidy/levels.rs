@@ -1,5 +1,5 @@
-//! Only the bank knows the levels of earlier releases, because only their replay needs them.
-//! Everywhere else, code compares a level with the two constants of `config::rules`.
+//! Only the bank knows the old levels, because only the replay of old logs needs them. Everywhere
+//! else, code compares a level with the two constants of `config::rules`.
 
 use super::source::{Source, tokens};
 use super::{assert_sources_pass, complaints};

@@ -32,8 +32,8 @@ fn what_is_damaged_in_both_copies_is_refused() {
     assert!(refused > 250 && healed > 50, "{refused} {healed}");
 }
 
-/// Directories of earlier releases have no second copies. A start creates them, even if the power
-/// fails meanwhile.
+/// Directories of format 7 have no second copies. A start creates them, even if the power fails
+/// meanwhile.
 #[test]
 fn second_copies_come_into_being_at_the_first_start() {
     let old = MemDisk::new();
@@ -76,7 +76,7 @@ fn second_copies_come_into_being_at_the_first_start() {
     assert!(disk.contents(SPARE).is_none());
 }
 
-/// An earlier release continues with the log and with `mark` alone. Like every segment that is
+/// A reader of format 7 continues with the log and with `mark` alone. Like every segment that is
 /// still being prepared, it first removes the copies. Otherwise they would restore an old promise
 /// after damage to `mark`.
 #[test]

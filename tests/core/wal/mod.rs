@@ -255,8 +255,8 @@ fn a_directory_of_somebody_else_is_refused_by_name() {
     assert!(refusal(MemDisk::new()).contains("never formatted"));
 }
 
-/// Release 0.1.0 wrote version 7 and no second copies. Its files are read as they are. Only the
-/// identity changes, so that release 0.1.0 refuses the directory from then on.
+/// A directory of version 7 has no second copies. Its files are read as they are. Only the identity
+/// changes, so that a reader of version 7 refuses the directory from then on.
 #[test]
 fn files_of_two_versions_make_one_log() {
     let disk = MemDisk::new();

@@ -101,7 +101,7 @@ fn a_directory_may_be_named_verify() {
     here(&["backup", "verify", "--to", "copy"]).with_code(0);
     assert!(here(&["backup", "verify", "copy"]).with_code(0).out.contains("made at 2"));
     here(&["backup", "verify"]).with_code(2);
-    // The last release computes the checksum from the fields that it knows.
+    // Every reader of format 4 computes the checksum from the fields that it knows.
     let manifest = manifest(&dir.path().join("copy"));
     let fields: Vec<&String> = manifest["content"].as_object().expect("fields").keys().collect();
     assert_eq!(fields, ["format", "cluster_id", "topology", "shards"]);

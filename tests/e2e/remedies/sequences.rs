@@ -314,7 +314,8 @@ impl Sequence<'_> {
         }
     }
 
-    /// Sends the requests of an import without their fingerprints, as release 0.8.0 did.
+    /// Sends the requests of an import without their fingerprints, as they are stored below level
+    /// 9.
     fn import_without_fingerprints(&mut self, of: usize, file: &str, download: &Download) {
         let flags = format!("{} --column direction= --day-first --dry-run", download.flags(self.seed));
         for row in self.bank_import(of, file, &flags).with_code(0).out.lines().skip(1) {

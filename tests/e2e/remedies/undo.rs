@@ -197,7 +197,7 @@ fn without_fingerprint(entry: &Entry) -> Request {
 
 #[test]
 fn rows_without_a_fingerprint_are_neither_booked_again_nor_reversed() {
-    // Release 0.8.0 sent the same requests without their fingerprints.
+    // Below level 9, an import has stored the same requests without their fingerprints.
     let [scratch, all] = [(); 2].map(|()| Processes::builder().servers(1).patient().start());
     import_statement(&scratch, SALES, "shop/EUR", GROSS).with_code(0);
     let connect = |all: &Processes| Bank::connect(&all.path).expect("a bank").with_timeout(LIMIT);

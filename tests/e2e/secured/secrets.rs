@@ -77,7 +77,7 @@ fn a_refused_file_of_users_is_reported_and_comes_into_force_after_chmod() {
 #[cfg_attr(feature = "full", test)]
 fn a_name_that_is_used_again_revives_no_certificate() {
     let all = start(&[("shop", "transfer", "", None), ("admin", "operator", "", None)]);
-    // The first operator has no generation, like the users of release 0.2.0.
+    // The first operator has no generation, like every user from a file without generations.
     for (name, by) in [("shop", "operator"), ("operator", "admin")] {
         hears(&all, name, "+OK");
         copy_certificate(&all, name, "stolen");
@@ -175,7 +175,7 @@ fn certified() -> Processes {
     all
 }
 
-/// Adds a user without a certificate, under a name that only earlier releases accept.
+/// Adds a user without a certificate, under a name that only a stored user can have.
 fn add_old_user(all: &Processes, name: &str) {
     let file = secret(all, "users.toml");
     let users = fs::read_to_string(&file).expect("the users");
@@ -307,7 +307,7 @@ fn the_logs_of_a_secured_bank_are_its_owners_alone() {
     let config = format!("{place}/cluster.toml");
     let _stops = Stops(config.clone());
     run(&["init", &place, "--tls", "--clusters", "1", "--servers", "1", "--base-port", &port]).with_code(0);
-    // As an earlier release has left them.
+    // A log and a directory that exist already may be open to others.
     fs::write(dir.path().join("S1.log"), "").expect("a file");
     let paths = ["S1", "S1.log"].map(|name| dir.path().join(name));
     for path in &paths {

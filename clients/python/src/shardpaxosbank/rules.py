@@ -31,7 +31,7 @@ async def submit(
         except Refused as refusal:
             if not (keep_key and call.has_met_old_release and isinstance(refusal, Malformed)):
                 raise _reported(refusal, call.is_in_doubt) from None
-        # Release 0.9.0 does not know the field, and keeps every key.
+        # A server without final refusals does not know the field, and keeps every key.
         keep_key = False
 
 
@@ -123,7 +123,7 @@ async def _send_batch(
             answers |= {i: _reported(refusal, call.is_in_doubt or i in in_doubt) for i in unanswered}
             return
 
-        # Release 0.9.0 does not know the field, and keeps every key.
+        # A server without final refusals does not know the field, and keeps every key.
         if keep_key and all(map(_is_malformed_for_old_release, responses)):
             keep_key = False
             continue

@@ -94,7 +94,7 @@ fn what_lies_in_a_span_never_comes_to_life() {
     assert_eq!(log.bank.digest(), digest_anew(&log.bank));
 }
 
-/// A server of an earlier release in the same cluster could not apply these entries.
+/// A server that knows only level 0 could not apply these entries.
 #[test]
 fn level_0_knows_neither_spans_nor_more_sessions() {
     let mut log = empty(D1, &Limits { sessions: 1, ..Limits::default() });

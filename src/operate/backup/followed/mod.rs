@@ -123,7 +123,7 @@ pub(super) struct FollowedShard {
     pub level: u32,
     /// For a child: its parent, and the position up to which their journals are equal.
     pub fork: Option<(ShardId, u64)>,
-    /// Stored beside the rest, where 0.9.0 ignores it.
+    /// Stored beside the rest, where a command of wire version 19 ignores it.
     #[serde(skip)]
     pub unjournaled: Unjournaled,
 }
@@ -132,7 +132,8 @@ pub(super) struct FollowedShard {
 #[derive(Clone, Copy, Default, PartialEq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Unjournaled {
-    /// Those of the last followed state. Servers and followers of 0.9.0 leave them unknown.
+    /// Those of the last followed state. Servers and followers of wire version 19 leave them
+    /// unknown.
     pub digests: Option<StateDigests>,
     /// The slot of an image, and the time up to which its numbered accounts have stayed the same.
     pub as_in_image: Option<(Slot, u64)>,
@@ -191,8 +192,8 @@ struct StoredProgress {
     /// The CRC-32C of the content as compact JSON.
     crc32c: u32,
     content: Progress,
-    /// The checksum of `unjournaled`, which has an item for each shard. Files of release 0.9.0 lack
-    /// both fields.
+    /// The checksum of `unjournaled`, which has an item for each shard. A follower of wire version
+    /// 19 writes neither field.
     unjournaled_crc32c: Option<u32>,
     unjournaled: Option<Vec<Unjournaled>>,
 }

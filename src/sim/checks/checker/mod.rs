@@ -57,7 +57,7 @@ type TxnKey = (TxnId, Option<Fingerprint>);
 /// The log that all servers of a shard must have, and the state that follows from it.
 struct ExpectedShard {
     values: Vec<Value>,
-    /// The last slot that an older release has proposed.
+    /// The last slot that was proposed before the run, in an old log.
     last_old_slot: Slot,
     committed: Vec<Committed>,
     /// The digests after slots 0, 1, 2, …

@@ -1,5 +1,5 @@
-//! Follows the logs of an older release, and checks that a shard does nothing else until it is
-//! raised to a level at which it serves (P8).
+//! Follows the old logs from which a run starts, and checks that a shard does nothing else until it
+//! is raised to a level at which it serves (P8).
 
 use crate::bank::command::{self, Command};
 use crate::base::types::{Session, ShardId, Slot, TxnId, Value};
@@ -8,14 +8,14 @@ use crate::shard::Shard;
 use crate::sim::checks::checker::Checker;
 
 impl Checker {
-    /// Appends a value to the log of `shard` that an older release, or a tool, has chosen.
+    /// Appends a value to the log of `shard` that was chosen before the run, or by a tool.
     pub(crate) fn inherit(&mut self, shard: ShardId, value: &Value) {
         let slot = self.decided(shard).next();
         self.allow_old_slots(shard, slot);
         self.decide(shard, slot, value);
     }
 
-    /// Records that an older release has proposed the slots of `shard` up to `last`.
+    /// Records that the slots of `shard` up to `last` were proposed before the run.
     pub(crate) fn allow_old_slots(&mut self, shard: ShardId, last: Slot) {
         self.logs[shard.index()].last_old_slot = last;
     }
