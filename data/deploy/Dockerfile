@@ -1,11 +1,11 @@
 # An image with only the executable and the script for backups. Build it in the top folder of the repository:
 #   docker build -f data/deploy/Dockerfile -t shardpaxosbank .
-FROM rust:1.100-slim-bookworm AS build
+FROM rust:1.100-slim-trixie AS build
 WORKDIR /src
 COPY . .
 RUN cargo build --release --locked --bin bank
 
-FROM debian:bookworm-slim
+FROM debian:trixie-slim
 RUN groupadd --system --gid 999 bank \
     && useradd --system --uid 999 --gid bank --home-dir /var/lib/bank bank \
     && install --directory --owner bank --group bank /var/lib/bank
