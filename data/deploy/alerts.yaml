@@ -19,8 +19,8 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} does not answer; see its log. Its cluster works while a majority of its servers is up."
           runbook: docs/runbooks.md#bankserverdown
-      # Every server names all shards, so this also finds a shard of which no server is left. Servers before 0.9.0 report
-      # only their role.
+      # Every server names all shards, so this also finds a shard of which no server is left. A server without the
+      # series `leads` counts by its role.
       - alert: BankWithoutLeader
         expr: |
           group by (shard) (
@@ -202,7 +202,7 @@ groups:
           runbook: docs/runbooks.md#bankkeysnearlyfull
 
       # ---- upgrades ----
-      # An operator who holds the level gets two weeks. Servers up to 0.5.0 report no level.
+      # An operator who holds the level gets two weeks.
       - alert: BankUpgradeUnfinished
         expr: |
           group(shardpaxosbank_uptime_seconds > 14 * 86400 and on (server) shardpaxosbank_findings{kind="level-held"} > 0)
@@ -243,7 +243,7 @@ groups:
         annotations:
           summary: "The clock of {{ $labels.server }} differs from those of other servers. Synchronise it with NTP."
           runbook: docs/runbooks.md#bankclockdiffers
-      # A late reading of a clock interrupts the finding, and a rolling restart makes the offsets differ for a while.
+      # A late reading of a clock interrupts the finding, and offsets differ until every host has the new file.
       - alert: BankClockOffset
         expr: max_over_time(shardpaxosbank_findings{kind=~"clock-offset|offsets-differ"}[2m]) > 0
         for: 10m

@@ -51,6 +51,8 @@
 #
 #   sudo cat new/cluster.toml > cluster.toml && sync && docker compose up
 #
+# Then follow docs/operating/backups.md#after-a-restore.
+#
 # --format has no effect on a volume that already holds a server. If a server later loses its volume, it gets a new one,
 # catches up, and is readmitted by the others. If all volumes are missing, the servers wait.
 

@@ -28,6 +28,8 @@
 #   kubectl exec bank-restore -- mv -T /backup/latest /backup/restored.$now && kubectl delete pod bank-restore
 #   kubectl patch cronjob bank-backup -p '{"spec":{"suspend":false}}'
 #   kubectl scale deployment bank-follow --replicas 1
+#
+# Then follow docs/operating/backups.md#after-a-restore.
 apiVersion: v1
 kind: Pod
 metadata:
