@@ -122,7 +122,7 @@ function print_roles(    i, role) {
         if (role in role_time) printf "%-12s %6s  %s\n", role, percent(role_time[role], all_time), members_of(role)
     }
     if ("no role" in role_time && !("leaders" in role_time) && !("followers" in role_time))
-        print "Leaders and followers cannot be told apart: no server had either role, or the bank is older than 0.5.0."
+        print "Leaders and followers cannot be told apart: no server had either role."
 }
 
 # The key of a function consists of its path, its object file, and what it had the kernel do.

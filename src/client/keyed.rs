@@ -37,9 +37,9 @@ impl Bank {
     /// [`Error::Aborted`] without an id if this call did nothing. Unless that
     /// [is final](Error::is_final), another call with the same key may still succeed. A call that
     /// did not return, or returned [`Error::UnknownKey`], may take effect up to ten minutes after a
-    /// server has read it. A suspended server reads it only when it resumes, so retry such a call
-    /// with the same key. The reason is [`Reason::IdReused`](crate::base::types::Reason) if the key
-    /// was used for different transfers.
+    /// server has read it, so retry it with the same key. The reason is
+    /// [`Reason::IdReused`](crate::base::types::Reason) if the key was used for different
+    /// transfers.
     ///
     /// [`Error::UnknownKey`] if the outcome was still unknown at the timeout, or stayed unknown for
     /// as long as the bank remembers a key; [`Error::Cancelled`]; [`Error::Denied`];

@@ -63,6 +63,7 @@ use driver::Driver;
 use front::Front;
 pub(crate) use io::OpAnswer;
 pub use io::{CoordinatorEvent, Input, LinkEvent, Output, PipelineId, PipelineMode, Retries};
+pub(crate) use links::clock::ClockAges;
 pub use message::Detail;
 pub(crate) use order::PipelinePosition;
 pub(crate) use recoverer::{Recoverer, RecoveryInput};

@@ -22,6 +22,9 @@ const CROWDED_PAUSE: Duration = Duration::from_millis(3);
 /// The maximum number of connections that one listener accepts in one turn.
 const MAX_ACCEPTS_PER_TURN: usize = 64;
 
+/// More connections than wait at one listener. The bound keeps a flood from holding up the loop.
+const MAX_BACKLOG: usize = 1 << 17;
+
 struct Listener {
     token: Token,
     socket: TcpListener,
@@ -61,6 +64,15 @@ impl Listeners {
     /// Stops listening. The system refuses connections that were not accepted yet.
     pub(crate) fn close(&mut self) {
         self.all.clear();
+    }
+
+    /// Closes the connections that wait to be accepted, without reading them.
+    pub(crate) fn turn_away_waiting(&mut self) {
+        for listener in &self.all {
+            for _ in 0..MAX_BACKLOG {
+                let Ok(Some(_)) = self.spare.turn_away(&listener.socket) else { break };
+            }
+        }
     }
 
     /// Handles a readiness event of the listener with this token.

@@ -55,6 +55,7 @@ mod settings;
 mod state;
 mod statements;
 pub(crate) mod stepped;
+mod suspension;
 #[cfg(test)]
 mod tests;
 mod users;
@@ -196,6 +197,8 @@ struct Node<D: SharedDisk> {
     peers: Vec<NodeId>,
     opener: Opener,
     clock: Clock,
+    /// The last time at which the loop has read its input.
+    last_read: Time,
 
     state: Arc<Mutex<NodeState<D>>>,
     journal: Journal<D>,
@@ -427,6 +430,7 @@ impl<D: SharedDisk> Node<D> {
             peers: shard.roster().peers_of(me).collect(),
             opener,
             clock,
+            last_read: now,
             state: state.clone(),
             journal,
             journal_threads: JournalThreads::none(),
@@ -563,14 +567,14 @@ impl<D: SharedDisk> Node<D> {
         // L12: the wall clock comes first, so that a pause between the two readings cannot shorten
         // a commit wait.
         let mut wall = self.clock.wall_time();
-        let begun = self.clock.now();
+        let begun = self.time_of_reading(state.shard.limits(), received);
         let mut now = begun;
         self.handle_items(state, now, received, inputs);
         while self.conns.read_slice(&mut intake, self.clock.now(), received) {
             // L4: read the clock again, because after a pause of the process a request may be newer
             // than the start of the slice.
             wall = self.clock.wall_time();
-            now = self.clock.now();
+            now = self.time_of_reading(state.shard.limits(), received);
             self.handle_items(state, now, received, inputs);
         }
         inputs.insert(0, Input::WallTime(wall));

@@ -1,5 +1,9 @@
 //! The requests that a server passes on to its core. Its loop does not run by itself.
 
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::sync::atomic::{AtomicU64, Ordering};
+
 use super::*;
 use crate::bank::{Bank, BlockResult};
 use crate::base::config::{Timeouts, Topology, limits};
@@ -21,22 +25,24 @@ fn node_in(dir: &std::path::Path) -> (Node<FileDisk>, Poll) {
 }
 
 fn node_of(topology: Topology, dir: &std::path::Path) -> (Node<FileDisk>, Poll) {
+    node_with(topology, dir, Clock::start(), Vec::new())
+}
+
+fn node_with(
+    topology: Topology,
+    dir: &std::path::Path,
+    clock: Clock,
+    listeners: Vec<(TcpListener, Audience)>,
+) -> (Node<FileDisk>, Poll) {
     let log = open_log(dir, ME, topology, ShardId(1), None, IfUnformatted::Format(1, Origin::Founder))
         .expect("a log");
     let context = Context::new(1, topology, Timeouts::default(), Default::default());
     let (poll, waker) = poll_and_waker().expect("a poll");
     let control = crossbeam::channel::never();
     let status = Arc::new(Mutex::new(Status::new(ME)));
-    let event_loop = LoopResources {
-        poll,
-        waker,
-        listeners: Vec::new(),
-        control,
-        status,
-        admin: false,
-        reach: limits::WITNESS_REACH,
-    };
-    let setup = prepare(ME, context, Settings::default(), Clock::start(), log, event_loop).expect("a core");
+    let event_loop =
+        LoopResources { poll, waker, listeners, control, status, admin: false, reach: limits::WITNESS_REACH };
+    let setup = prepare(ME, context, Settings::default(), clock, log, event_loop).expect("a core");
     Node::start(setup).expect("a server")
 }
 
@@ -199,4 +205,41 @@ fn a_core_that_has_missed_a_connection_learns_of_it_when_it_asks_for_one() {
     drive::Ports::connect(&mut ports, REMOTE);
 
     assert_eq!(link_events, [LinkEvent::Connected(REMOTE)], "T4");
+}
+
+#[test]
+fn a_resumed_server_reads_no_request_that_has_waited_for_it() {
+    static ELAPSED_US: AtomicU64 = AtomicU64::new(0);
+    let dir = tempfile::tempdir().expect("a directory");
+    let (listener, address) = crate::transport::listen(([127, 0, 0, 1], 0).into()).expect("a port");
+    let listeners = vec![(listener, Audience::Anybody)];
+    let (mut node, mut poll) = node_with(TOPOLOGY, dir.path(), Clock::following(&ELAPSED_US), listeners);
+
+    let connect = || TcpStream::connect(address).expect("it listens");
+    let ping = |mut client: &TcpStream| client.write_all(b"PING\r\n").expect("room");
+    let mut is_answered = |mut client: &TcpStream| {
+        client.set_nonblocking(true).expect("a socket");
+        let would_block = |error: io::Error| error.kind() == io::ErrorKind::WouldBlock;
+        run_until(&mut node, &mut poll, |_| !client.peek(&mut [0]).is_err_and(would_block));
+        client.read(&mut [0; 64]).is_ok_and(|bytes| bytes > 0)
+    };
+
+    let [silent, known] = [connect(), connect()];
+    for pause_seconds in [0, 60] {
+        ping(&known);
+        ELAPSED_US.fetch_add(pause_seconds * 1_000_000, Ordering::Relaxed);
+        assert!(is_answered(&known));
+    }
+
+    // More connections wait than one turn accepts.
+    let waiting = Vec::from_iter([silent, known].into_iter().chain((0..100).map(|_| connect())));
+    waiting.iter().for_each(ping);
+    ELAPSED_US.fetch_add(3_600_000_000, Ordering::Relaxed);
+    for (number, client) in waiting.iter().enumerate() {
+        assert!(!is_answered(client), "B4: client {number} is served after an hour");
+    }
+
+    let new = connect();
+    ping(&new);
+    assert!(is_answered(&new));
 }

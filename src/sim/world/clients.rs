@@ -232,8 +232,8 @@ impl World {
                 _ => false,
             };
             if paused && client.inbox.iter().any(is_keyed) {
-                // A coordinator does not know how long a request has waited in its inbox, so a key
-                // protects only the requests that it has read.
+                // A coordinator does not know how long a request has waited in its inbox, so a
+                // server's event loop drops such requests (B4).
                 return;
             }
             client.paused = paused;

@@ -642,6 +642,18 @@ impl Conns {
         }
     }
 
+    /// Closes the connections of clients, and of strangers who may be clients. Also removes their
+    /// messages from `received`.
+    pub(crate) fn close_clients(&mut self, why: &str, received: &mut Vec<ReceivedItem>) {
+        let may_be_client = |role: ConnectionRole| role.is_client() || role == ConnectionRole::Stranger;
+        received.retain(|item| !may_be_client(item.role) || matches!(item.received, Received::Closed));
+
+        let clients = self.conns.iter().filter(|(_, conn)| may_be_client(conn.role));
+        for token in clients.map(|(token, _)| *token).collect::<Vec<_>>() {
+            self.close(token, why, received);
+        }
+    }
+
     /// Removes a connection and reports it as closed.
     fn forget(&mut self, token: usize, why: &str, received: &mut Vec<ReceivedItem>) -> Option<Conn> {
         let conn = self.conns.remove(&token)?;
