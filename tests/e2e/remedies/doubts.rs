@@ -235,6 +235,45 @@ fn a_day_that_does_not_add_up_shows_its_rows_and_its_entries() {
 }
 
 #[test]
+fn a_row_whose_date_has_changed_is_not_paid_again() {
+    let all = start();
+    let file = |day: &str| {
+        format!("Date,Description,Amount\n2026-11-01,Wage,90\n2026-11-{day},Shop,-3\n2026-11-09,Bus,-2\n")
+    };
+
+    for (remedy, day, expected) in [("--skip-similar-rows", "06", 8500), ("--allow-similar-rows", "02", 8200)]
+    {
+        let account = format!("{}/EUR", &remedy[2..6]);
+        import_statement(&all, &file("04"), &account, PLAIN).with_code(0);
+        let shown = [remedy, "new: line 3, 300 minor units", "on 2026-11-04"];
+        assert_doubted(&all, &shown, || import_statement(&all, &file(day), &account, PLAIN));
+
+        for _ in 0..2 {
+            import_statement(&all, &file(day), &account, &format!("{PLAIN} {remedy}")).with_code(0);
+            assert_eq!(balance(&all, &account), expected);
+        }
+    }
+}
+
+#[test]
+fn a_key_that_a_spreadsheet_has_changed_does_not_pay_again() {
+    let all = start();
+    let import = |keys: &[&str], flags: &[&str]| {
+        let rows: String = keys.iter().map(|key| format!("{key},world/EUR,a/EUR,5\n")).collect();
+        import_text(&all, &format!("key,from,to,amount\n{rows}"), &[&["--open-missing", "0"], flags].concat())
+    };
+    import(&["2026.10"], &[]).with_code(0);
+    assert_doubted(&all, &["\"2026.10\"", "--skip-similar-rows", "--allow-similar-rows"], || {
+        import(&["2026.1"], &[])
+    });
+    import(&["2026.1"], &["--skip-similar-rows"]).with_code(0);
+    assert_eq!(balance(&all, "a/EUR"), 5);
+
+    import(&["2026.1", "2026.10"], &[]).with_code(0);
+    assert_eq!(balance(&all, "a/EUR"), 10);
+}
+
+#[test]
 fn rows_without_dates_are_compared_by_their_amounts() {
     let all = start();
     let import = |row: &str| {

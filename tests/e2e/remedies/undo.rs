@@ -130,11 +130,11 @@ fn a_file_that_is_edited_after_its_undo_is_booked_again() {
 }
 
 #[test]
-fn keys_that_spell_the_same_number_are_different_payments() {
+fn keys_that_spell_the_same_number_can_be_different_payments() {
     let all = start();
     for (key, total) in [("2026.1", 5), ("2026.10", 10), ("2026.1", 10)] {
         let file = format!("key,from,to,amount\n{key},world/EUR,a/EUR,5\n");
-        import_text(&all, &file, &["--open-missing", "0"]).with_code(0);
+        import_text(&all, &file, &["--open-missing", "0", "--allow-similar-rows"]).with_code(0);
         assert_eq!(balance(&all, "a/EUR"), total, "{key}");
     }
 

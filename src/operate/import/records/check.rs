@@ -15,7 +15,7 @@ use super::overlap::NewRow;
 use super::rows::{Row, is_respelling};
 use super::{CHUNK, Fate, Key, Record, describe, entries_under, key_of, of_keys, of_rows, other_field, undo};
 use crate::client::{Bank, Error};
-use crate::ledger::{Account, Cause, EntryKind, Request, Stamp};
+use crate::ledger::{Account, Cause, Date, EntryKind, Request, Stamp};
 use crate::operate::import::keys::{self, original_key, stable_letters};
 use crate::operate::import::mistake::{ImportMistake, Mistakes, Occurrences};
 use crate::operate::import::plan::{FileKind, ImportPlan, ImportStep};
@@ -32,6 +32,10 @@ const OTHER_FLAGS: &str = "this run has sent nothing, because such rows would be
                            if the earlier flags were right, use them again\n\
                            if they were wrong, run the command on standard output, and then repeat this import\n\
                            if these rows are further payments, add --allow-similar-rows";
+
+const RESPELT_ID: &str = "this run has sent nothing, because a spreadsheet may have changed these keys\n\
+                          if the rows are those entries, add --skip-similar-rows\n\
+                          if they are further payments, add --allow-similar-rows";
 
 /// The error is the reason why the bank or the plan could not be read.
 type Compared = Result<(), Box<dyn std::error::Error>>;
@@ -94,6 +98,10 @@ pub(super) struct Findings {
     booked: Vec<usize>,
     /// The other steps by their accounts, if the bank may have them under other keys.
     new: BTreeMap<Account, Vec<NewRow>>,
+    /// The first and the last date of the steps that the bank has.
+    pub booked_days: Option<(Date, Date)>,
+    /// The lines that differ from a payment only in how their ids are spelt, with that payment.
+    respelt: Vec<(usize, Record)>,
     cancelled: BTreeSet<usize>,
     /// The keys that no further step can take, each with whether its money has gone back.
     used_keys: HashMap<Key, bool>,
@@ -109,6 +117,10 @@ impl Comparison<'_> {
     pub(super) fn accept(&mut self, line: usize, record: &Record) {
         self.found.booked.push(line);
         self.found.matched.insert(record.entry.stamp);
+        if let Some(day) = record.entry.date {
+            let (first, last) = self.found.booked_days.unwrap_or((day, day));
+            self.found.booked_days = Some((first.min(day), last.max(day)));
+        }
         if record.fate == Fate::Reversed {
             let command = || self.args.reverse_command(record.latest().stamp);
             self.found
@@ -140,8 +152,31 @@ impl Comparison<'_> {
                 }
                 bar.set_position(rows[rows.len() - 1].line as u64);
             }
+            self.compare_respelt_ids();
             Ok(())
         })
+    }
+
+    /// A spreadsheet turns the id `1.10` into `1.1`. But these may be two payments, which is
+    /// certain only if the file has both.
+    fn compare_respelt_ids(&mut self) {
+        let mut settled = HashSet::default();
+        for (line, paid) in take(&mut self.found.respelt) {
+            if self.found.matched.contains(&paid.entry.stamp) || !settled.insert(line) {
+                continue;
+            }
+
+            if self.args.skips_similar_rows {
+                self.accept(line, &paid);
+            } else if !self.args.allows_similar_rows {
+                let what = format!(
+                    "the bank has this row under the key {:?}, as {}",
+                    paid.entry.key,
+                    describe(&paid.entry)
+                );
+                self.doubt(ImportMistake::at(line, what), RESPELT_ID);
+            }
+        }
     }
 
     fn compare_row(
@@ -161,8 +196,15 @@ impl Comparison<'_> {
             let statements =
                 layout.statement_of.as_deref().zip(record.print().filter(|print| print.is_in_statement()));
             statements.is_none_or(|(name, print)| own(name).is_ok_and(|own| print.is_in_statement_of(&own)))
-                && id.is_none_or(|id| !is_respelling(id, original_key(&record.entry.key)))
         });
+        let is_respelt =
+            |record: &mut Record| id.is_some_and(|id| is_respelling(id, original_key(&record.entry.key)));
+        let respelt = Vec::from_iter(records.extract_if(.., is_respelt));
+        if records.is_empty() {
+            let paid = respelt.into_iter().filter(|record| record.fate == Fate::Paid);
+            self.found.respelt.extend(paid.map(|record| (line, record)));
+        }
+
         for Record { entry, fate, .. } in &records {
             let has_gone_back = matches!(fate, Fate::Reversed | Fate::Undone);
             self.found.matched.insert(entry.stamp);

@@ -3,9 +3,10 @@
 //! A row that another download has reworded, or that other flags read, has neither the fingerprint
 //! nor the key of its entry. It then seems new, while its entry matches no row. So a day must not
 //! have both, unless running balances or the user settle that. Where a row or an entry has no date,
-//! the amount takes the place of the day.
+//! the amount takes the place of the day. So it does for an entry of a day that the file covers
+//! without a new row, because the download may have changed the row's date.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 use foldhash::{HashMap, HashSet};
 use smol_str::SmolStr;
@@ -81,9 +82,12 @@ impl Comparison<'_> {
 
         let days = HashSet::from_iter(new.iter().map(|row| row.date));
         let first_day = days.iter().min().copied().flatten().filter(|_| shortfall.is_some());
+        let booked_days = self.found.booked_days.into_iter().flat_map(|(first, last)| [first, last]);
+        let file_days = BTreeSet::from_iter(days.iter().flatten().copied().chain(booked_days));
+        let is_covered = |day| file_days.first() < Some(&day) && Some(&day) < file_days.last();
         let slot_of = |entry: &Entry| match entry.date {
             Some(day) if days.contains(&entry.date) => Some(Slot::Day(day)),
-            Some(_) if !days.contains(&None) => None,
+            Some(day) if !days.contains(&None) && !is_covered(day) => None,
             _ => Some(Slot::Amount(entry.transfers[0].amount)),
         };
         let is_later = |entry: &Entry| first_day.is_some() && entry.date > first_day;
