@@ -5,6 +5,7 @@ import { env } from "node:process";
 
 import {
   Bank,
+  IdReused,
   Refused,
   deposit,
   hold,
@@ -30,7 +31,8 @@ async function pay(step, payment) {
     console.log(step, await bank.execute(payment));
     return true;
   } catch (error) {
-    if (!(error instanceof Refused && error.final)) throw error;
+    // A key that was used for another request may have paid.
+    if (!(error instanceof Refused && error.final) || error instanceof IdReused) throw error;
     console.log(step, "declined");
     return false;
   }

@@ -4,6 +4,7 @@ import os
 
 from shardpaxosbank import (
     Bank,
+    IdReused,
     Refused,
     Transfer,
     Write,
@@ -30,7 +31,8 @@ def pay(step: str, payment: Write) -> bool:
     try:
         print(step, bank.execute(payment))
     except Refused as refusal:
-        if not refusal.final:
+        # A key that was used for another request may have paid.
+        if not refusal.final or isinstance(refusal, IdReused):
             raise
         print(step, "declined")
         return False

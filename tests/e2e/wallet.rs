@@ -15,7 +15,7 @@ use crate::docs::{blocks, reply_fits};
 use crate::examples::example;
 use crate::libraries::python;
 use crate::support::processes::{Guest, Processes};
-use crate::support::{LIMIT, Running, bank, put, run};
+use crate::support::{LIMIT, Ran, Running, bank, put, run};
 
 const PASSWORD: &str = "open-sesame";
 const BALANCES: &str = "alice/EUR -10000\nalice/USD 5400\nshop/EUR 12500\nfees/EUR 50\nfx/EUR 5000\n\
@@ -65,6 +65,10 @@ impl Setting {
 
     /// Runs a program, and returns what it prints.
     fn run(&self, program: Program) -> String {
+        self.attempt(program).with_code(0).out
+    }
+
+    fn attempt(&self, program: Program) -> Ran {
         let place = Path::new(env!("CARGO_MANIFEST_DIR")).join("examples/wallet");
         let with = |mut command: Command, argument: PathBuf| {
             command.arg(argument);
@@ -95,7 +99,7 @@ impl Setting {
             command.env("SSL_CERT_FILE", authority).env("NODE_EXTRA_CA_CERTS", authority);
             command.env("BANK_USER", "wallet").env("BANK_PASSWORD", PASSWORD);
         }
-        Running::start(command).finish().with_code(0).out
+        Running::start(command).finish()
     }
 
     /// Runs a line of the page, and returns the words of the reply.
@@ -263,6 +267,21 @@ fn interop_programs_give_up_a_refused_capture() {
     gives_up_a_refused_capture(Program::Python);
     gives_up_a_refused_capture(Program::JavaScript);
     gives_up_a_refused_capture(Program::Redis);
+}
+
+#[cfg_attr(feature = "full", test)]
+fn interop_no_program_reports_a_key_that_has_paid_as_declined() {
+    let setting = Setting::open();
+    let mut guest = Guest::of(&setting.all, 1);
+    guest.stamp("OPEN alice/EUR");
+    guest.stamp("OPEN shop/EUR");
+    guest.stamp("DEPOSIT alice/EUR 1 KEY cent");
+    guest.stamp("TRANSFER alice/EUR shop/EUR 1 KEY order-19");
+    for program in PROGRAMS {
+        let ran = setting.attempt(program);
+        assert!(ran.out.contains("\nexchange ") && ran.code != Some(0), "{program:?}: {ran:?}");
+        assert!(!ran.out.contains("declined"), "{program:?}: {ran:?}");
+    }
 }
 
 /// Passes connections on to a server. `meddle` sees each line from the server, and returns what the
