@@ -9,7 +9,7 @@ use data_encoding::HEXLOWER;
 use serde::Serialize;
 use serde_json::json;
 
-use crate::bank::Committed;
+use crate::bank::{Committed, command};
 use crate::base::config::AccountMap;
 use crate::base::types::{AccountId, Loss, Slot, Time, Transfer, TxnId};
 use crate::cli::output::blocks::blocks;
@@ -17,6 +17,7 @@ use crate::journal;
 use crate::operate::backup::copy::{contradictions, slots};
 use crate::operate::backup::sources;
 use crate::operate::data_dirs::servers;
+use crate::paxos::Replica;
 use crate::set_file::Letters;
 use crate::shard::drive::{self, ServerConfig};
 use crate::shard::history::committed_log::{self, CommitLister, Listing};
@@ -313,6 +314,12 @@ fn log(
                 let what = "the list covers only numbered accounts; `bank wal dump` shows the requests of named ones";
                 print::note(format_args!("{dir_name}: {what}"));
             }
+            if has_undecided_transactions(shard.replica(), applied) {
+                print::note(format_args!(
+                    "{dir_name}: the list ends with slot {applied}; later slots have transactions that may be committed, \
+                     which the server learns while it runs with its cluster"
+                ));
+            }
             Ok(explain_gaps(dir_name, &missing.gaps, lister.damage().is_some(), loss.as_ref(), applied))
         }
         // The server could not start from this log, but the intact part of its history can still be
@@ -328,6 +335,13 @@ fn log(
             Err(e.into())
         }
     }
+}
+
+/// Whether the server has voted for transactions after the slot `last`. It records only later that
+/// a slot is decided, so after a crash they may include acknowledged ones.
+fn has_undecided_transactions(replica: &Replica, last: Slot) -> bool {
+    let mut votes = (last.0 + 1..).map_while(|slot| replica.entry(Slot(slot)));
+    votes.any(|(_, value)| command::blocks(&value.0).flatten().any(|block| block.range().is_some()))
 }
 
 /// Explains on standard error why a list that ends with the slot `last` is incomplete. Returns

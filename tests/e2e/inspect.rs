@@ -56,6 +56,16 @@ fn a_server_that_stops_at_once_lists_its_last_transfer() {
     assert_eq!(listed(&all.place(leader)).0.iter().map(transfer).collect::<Vec<_>>(), [(1, 2, 3)]);
 }
 
+#[test]
+fn the_log_of_a_killed_server_lists_its_last_transfer_or_says_that_it_may_lack_it() {
+    let mut all = Processes::builder().clusters(1).start();
+    let leader = all.leader(1..=3);
+    assert_eq!(Guest::of(&all, leader).ask("TRANSFER 1 2 3"), "+OK");
+    all.kill(leader);
+    let ran = run(&["log", &all.place(leader).display().to_string()]).with_code(0);
+    assert!(ran.out.contains("(1, 2, 3)") != ran.err.contains("may be committed"), "{ran:?}");
+}
+
 #[cfg_attr(feature = "full", test)]
 fn a_log_lists_exactly_what_the_clients_were_told() {
     let dir = temp();
