@@ -152,6 +152,9 @@ impl Restore {
 }
 
 /// Parses a duration such as `90s`, `1h` or `2d`.
-fn duration(text: &str) -> Result<Duration, jiff::Error> {
-    text.parse::<Span>()?.to_duration(SpanRelativeTo::days_are_24_hours())?.try_into()
+fn duration(text: &str) -> Result<Duration, &'static str> {
+    let length = text.parse::<Span>().and_then(|span| span.to_duration(SpanRelativeTo::days_are_24_hours()));
+    length
+        .and_then(Duration::try_from)
+        .map_err(|_| "write a time such as 90s, 5m, 1h or 2d, in weeks or smaller units")
 }

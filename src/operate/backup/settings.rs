@@ -189,8 +189,12 @@ impl OldSettings {
             }
         }
         if is_secured {
-            message += "Users who were removed after the backup may be back. Once the bank runs, `bank user sync` on the machine that \
-                     removed them removes them again.\n";
+            message += "Users who were removed after the backup may be back. Once the bank runs, ";
+            message += match self.certificates {
+                Some(_) => "`bank user sync` on the machine that removed them removes them again.\n",
+                // The new authority refuses the certificates of that machine.
+                None => "check `bank user list`, and remove them again.\n",
+            };
         }
         Ok(format!(
             "{message}Stop the servers of the old bank, or give the new ones other addresses. On several hosts, start \

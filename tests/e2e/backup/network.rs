@@ -142,6 +142,7 @@ fn a_secured_bank_comes_back_with_its_users_but_its_backup_has_no_key() {
 
     let said = restore(Path::new(&copy), Path::new(&again)).with_code(0).out;
     assert!(said.contains("has a new authority") && said.contains(&format!("bank up {again}\n")), "{said}");
+    assert!(said.contains("check `bank user list`") && !said.contains("bank user sync"), "{said}");
     run(&["up", &again]).with_code(0);
     run(&["cert", "renew", "--config", &again, "shop"]).with_code(0);
     assert_eq!(as_shop(&["client", &again, "balance", "2"]).with_code(0).out, "13\n");
