@@ -379,6 +379,14 @@ fn the_manual_shows_real_stories_and_real_output() {
     }
 }
 
+#[test]
+fn the_readme_shows_lines_of_its_story() {
+    let (_, story) = include_str!("../../README.md").split_once("```text story\n").expect("a story");
+    let (story, rest) = story.split_once("```\n\n```text\n").expect("its output");
+    let (shown, _) = rest.split_once("```").expect("the end of the output");
+    assert!(played(story).printed.contains(shown), "{shown}");
+}
+
 /// Returns a story of random commands, after which everything heals.
 fn random_story(seed: u64) -> String {
     let mut rng = SplitMix64::new(seed);
