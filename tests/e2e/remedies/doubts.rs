@@ -269,8 +269,10 @@ fn a_key_that_a_spreadsheet_has_changed_does_not_pay_again() {
     import(&["2026.1"], &["--skip-similar-rows"]).with_code(0);
     assert_eq!(balance(&all, "a/EUR"), 5);
 
-    import(&["2026.1", "2026.10"], &[]).with_code(0);
-    assert_eq!(balance(&all, "a/EUR"), 10);
+    for keys in [&["2026.1", "2026.10"][..], &["2026.10", "2026.1"], &["2026.1"], &["2026.10"]] {
+        import(keys, &[]).with_code(0);
+        assert_eq!(balance(&all, "a/EUR"), 10, "{keys:?}");
+    }
 }
 
 #[test]

@@ -152,31 +152,8 @@ impl Comparison<'_> {
                 }
                 bar.set_position(rows[rows.len() - 1].line as u64);
             }
-            self.compare_respelt_ids();
             Ok(())
         })
-    }
-
-    /// A spreadsheet turns the id `1.10` into `1.1`. But these may be two payments, which is
-    /// certain only if the file has both.
-    fn compare_respelt_ids(&mut self) {
-        let mut settled = HashSet::default();
-        for (line, paid) in take(&mut self.found.respelt) {
-            if self.found.matched.contains(&paid.entry.stamp) || !settled.insert(line) {
-                continue;
-            }
-
-            if self.args.skips_similar_rows {
-                self.accept(line, &paid);
-            } else if !self.args.allows_similar_rows {
-                let what = format!(
-                    "the bank has this row under the key {:?}, as {}",
-                    paid.entry.key,
-                    describe(&paid.entry)
-                );
-                self.doubt(ImportMistake::at(line, what), RESPELT_ID);
-            }
-        }
     }
 
     fn compare_row(
@@ -264,7 +241,35 @@ impl Comparison<'_> {
                 self.find_keys(plan, take(&mut chunk), false)?;
             }
         }
-        self.find_keys(plan, chunk, false)
+        self.find_keys(plan, chunk, false)?;
+        self.compare_respelt_ids();
+        Ok(())
+    }
+
+    /// A spreadsheet turns the id `1.10` into `1.1`. But these may be two payments, which is
+    /// certain only if the file has both.
+    fn compare_respelt_ids(&mut self) {
+        if self.found.respelt.is_empty() {
+            return;
+        }
+
+        let mut settled = HashSet::from_iter(self.found.booked.iter().copied());
+        for (line, paid) in take(&mut self.found.respelt) {
+            if self.found.matched.contains(&paid.entry.stamp) || !settled.insert(line) {
+                continue;
+            }
+
+            if self.args.skips_similar_rows {
+                self.accept(line, &paid);
+            } else if !self.args.allows_similar_rows {
+                let what = format!(
+                    "the bank has this row under the key {:?}, as {}",
+                    paid.entry.key,
+                    describe(&paid.entry)
+                );
+                self.doubt(ImportMistake::at(line, what), RESPELT_ID);
+            }
+        }
     }
 
     /// Finds the key under which each step is booked, or is to be booked. The bank would take a
