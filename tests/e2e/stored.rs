@@ -27,6 +27,9 @@ struct Sample {
     /// The numbered accounts that have moved to each cluster.
     #[serde(default)]
     moved: BTreeMap<String, Vec<u64>>,
+    /// The fields of the lineup of each cluster whose servers have changed.
+    #[serde(default)]
+    lineups: BTreeMap<String, BTreeMap<String, serde_json::Value>>,
     balances: Vec<u64>,
     transactions: Vec<Told>,
     /// Retries and reads of named accounts, each with its reply. A `|` separates the parts of a
@@ -83,6 +86,10 @@ impl Sample {
         }
         for (cluster, accounts) in &self.moved {
             text = format!("moved.{cluster} = {accounts:?}\n{text}");
+        }
+        for (cluster, lineup) in &self.lineups {
+            text += &format!("[lineups.{cluster}]\n");
+            text.extend(lineup.iter().map(|(field, value)| format!("{field} = {value}\n")));
         }
         Processes::builder().config(&text).prepare()
     }

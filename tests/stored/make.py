@@ -36,6 +36,7 @@ SPLITS = REFERENCES = 6
 REPLAYS = POST_KEYS = 7
 MOVES = REQUEST_KEYS = 8
 METADATA = IMPORT_RECORDS = FOLLOWED_BACKUPS = 9
+FINAL_REFUSALS = RESIZING = 10
 
 # Every shard gets some of these accounts, also the added one.
 CUSTOMERS = [f"{name}/USD" for name in ["alice", "bob", "carol", "dave", "erin", "frank", "grace", "heidi"]]
@@ -163,6 +164,15 @@ class Bank:
             follower.send_signal(signal.SIGINT)
             follower.wait()
 
+    def grow_and_shrink(self, cluster: str) -> None:
+        """Gives a cluster two more servers, and retires them again."""
+        for servers in [3, 1]:
+            self.run("resize", self.directory, cluster, "--servers", servers, "--yes")
+
+        for server in self.config()["lineups"][cluster]["retired"]:
+            shutil.rmtree(self.directory / server)
+            (self.directory / f"{server}.log").unlink()
+
     def followed_until(self, backup: Path) -> int:
         """The time of the stamp up to which a backup is complete, in milliseconds."""
         found = re.search(r"up to the stamp (\d+)", self.run("backup", "verify", backup))
@@ -246,6 +256,15 @@ class Story:
             write(f"REVERSE {stamp} KEY refund#")
             write(f"HOLD {bob} {erin} 20 KEY car# TTL 3600")
             write(f"VOID {bob} HOLD car# KEY release#")
+
+        if self.level >= FINAL_REFUSALS:
+            write(f"TRANSFER {alice} newcomer#/USD 3 KEY refused#", "-UNKNOWNACCOUNT")
+            write("OPEN newcomer#/USD")
+
+    def refuse_numbered(self, client: Client) -> None:
+        if self.level >= FINAL_REFUSALS:
+            self.write(client, "TRANSFER 8 9 5000 KEY refused", "-INSUFFICIENT")
+            self.write(client, "TRANSFER 8 9 1 KEY refused", "-IDREUSED")
 
     def reserve(self, client: Client) -> None:
         """Leaves a reservation open. It expires one day, so the reads leave out its account."""
@@ -367,6 +386,7 @@ def make(executable: str, work: Path, to: Path) -> None:
     with bank.running() as client:
         transactions = transfers_with_ids(client)
         story.trade(client, "early")
+        story.refuse_numbered(client)
         story.reserve(client)
         until_snapshot(client, bank.directory)
 
@@ -379,6 +399,8 @@ def make(executable: str, work: Path, to: Path) -> None:
         if level >= SPLITS:
             bank.run("split", bank.directory, "C1", "C3", "--yes")
             wait_until("a cold file", lambda: has_placeholder(bank.directory / "S1"))
+        if level >= RESIZING:
+            bank.grow_and_shrink("C2")
         with bank.following(work / "backup") if level >= FOLLOWED_BACKUPS else nullcontext():
             story.trade(client, "late")
 
@@ -395,6 +417,7 @@ def make(executable: str, work: Path, to: Path) -> None:
         **TOPOLOGY,
         "added_clusters": len(config["servers"]) - TOPOLOGY["clusters"],
         "moved": config.get("moved", {}),
+        "lineups": config.get("lineups", {}),
         "balances": balances,
         "transactions": transactions,
         "imported_file": PAYMENTS if level >= IMPORT_RECORDS else None,
