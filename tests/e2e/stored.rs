@@ -17,6 +17,7 @@ use crate::support::{eventually, put, run};
 struct Sample {
     #[serde(skip)]
     place: PathBuf,
+    level: u32,
     cluster_id: String,
     clusters: u16,
     #[serde(default)]
@@ -212,7 +213,7 @@ fn directories_of_earlier_releases_open_and_reach_the_newest_level() {
         // At the serving level, at the highest one, and from a log that contains both. The larger
         // banks of later releases take long to check, so `make test` starts them only once.
         let levels: &[u32] = match cfg!(feature = "full") || sample.replies.is_empty() {
-            true => &[SERVING_LEVEL, HIGHEST_LEVEL, HIGHEST_LEVEL],
+            true => &[SERVING_LEVEL.max(sample.level), HIGHEST_LEVEL, HIGHEST_LEVEL],
             false => &[HIGHEST_LEVEL],
         };
         for (round, &level) in levels.iter().enumerate() {

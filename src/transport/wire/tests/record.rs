@@ -13,12 +13,13 @@ use serde::de::DeserializeOwned;
 use super::invent::invent;
 use super::{encoded, words};
 use crate::base::codec::{self, Capabilities, Hello};
-use crate::calls::Op;
+use crate::base::types::ShardId;
+use crate::calls::{Op, Outcome, WriteOutcome};
 use crate::coordinator::message::{ShardRequest, ShardResponse};
-use crate::ledger::{Account, Amount, Direction, Limit, Request};
+use crate::ledger::{Account, Amount, Cause, Difference, Direction, Field, Limit, Request, Stamp};
 use crate::net::call::layout::FrozenCall;
 use crate::net::call::outcome::FrozenOutcome;
-use crate::net::call::{Call, CallAnswer, CallResult};
+use crate::net::call::{Call, CallAnswer, CallId, CallResult};
 use crate::shard::PeerMessage;
 use crate::transport::admin::command::AdminCommand;
 use crate::transport::admin::users::{UsersAnswer, UsersRequest};
@@ -106,6 +107,13 @@ fn ledger_requests() -> Vec<Request> {
     ]
 }
 
+/// Outcomes with tagged fields, which are just as seldom valid.
+fn tagged_outcomes() -> Vec<Outcome> {
+    let difference = Difference { field: Field::Memo, original: Stamp::new(7, ShardId(2)) };
+    let writes = [WriteOutcome::Refused(Cause::Frozen.into()), WriteOutcome::Differs(difference)];
+    writes.map(Outcome::Write).into_iter().chain([Outcome::Sequence(writes.into())]).collect()
+}
+
 fn resend<Working: Serialize + DeserializeOwned>(payload: &[u8]) -> Option<Vec<u8>> {
     codec::decode::<Working>(payload).ok().map(|message| encoded(&message))
 }
@@ -117,15 +125,15 @@ fn resend_call(payload: &[u8]) -> Option<Vec<u8>> {
 
 fn resend_answer(payload: &[u8]) -> Option<Vec<u8>> {
     let mut answer = codec::decode::<CallAnswer>(payload).ok()?;
-    if let CallResult::Done(
-        tagged @ (FrozenOutcome::TaggedAccount(_) | FrozenOutcome::TaggedRead(_)),
-        obstacle,
-    ) = answer.result
-    {
-        answer.result = CallResult::Done(
-            FrozenOutcome::from(tagged.into_outcome_of(&Op::Open)).with_sections(),
-            obstacle,
-        );
+    if let CallResult::Done(frozen, _) = &mut answer.result {
+        let resent = |old: &FrozenOutcome| FrozenOutcome::from(old.clone().into_outcome_of(&Op::Open));
+        match frozen {
+            FrozenOutcome::TaggedAccount(_) | FrozenOutcome::TaggedRead(_) => {
+                *frozen = resent(frozen).with_sections()
+            }
+            FrozenOutcome::TaggedWrite(_) | FrozenOutcome::Sequence(_) => *frozen = resent(frozen),
+            _ => {}
+        }
     }
     Some(encoded(&answer))
 }
@@ -154,6 +162,11 @@ fn the_messages_of_this_release_can_be_recorded() {
         request.check().expect("a valid request");
         let payload = encoded(&Call::Op { tag: 1, op: Op::ledger(request) });
         recording.add("call", &payload, &printed::<FrozenCall<'_>>(&payload));
+    }
+    for outcome in tagged_outcomes() {
+        let result = CallResult::Done(outcome.into(), None);
+        let payload = encoded(&CallAnswer { call: CallId::Op(1), result });
+        recording.add("answer", &payload, &printed::<CallAnswer>(&payload));
     }
 
     if let Some(file) = std::env::var_os("BANK_RECORD_FRAMES") {
