@@ -217,18 +217,20 @@ fn a_resumed_server_reads_no_request_that_has_waited_for_it() {
 
     let connect = || TcpStream::connect(address).expect("it listens");
     let ping = |mut client: &TcpStream| client.write_all(b"PING\r\n").expect("room");
-    let mut is_answered = |mut client: &TcpStream| {
+    let mut reply_to = |mut client: &TcpStream| {
         client.set_nonblocking(true).expect("a socket");
         let would_block = |error: io::Error| error.kind() == io::ErrorKind::WouldBlock;
         run_until(&mut node, &mut poll, |_| !client.peek(&mut [0]).is_err_and(would_block));
-        client.read(&mut [0; 64]).is_ok_and(|bytes| bytes > 0)
+        let mut reply = [0; 4096];
+        let length = client.read(&mut reply).unwrap_or(0);
+        String::from_utf8_lossy(&reply[..length]).into_owned()
     };
 
     let [silent, known] = [connect(), connect()];
     for pause_seconds in [0, 60] {
         ping(&known);
         ELAPSED_US.fetch_add(pause_seconds * 1_000_000, Ordering::Relaxed);
-        assert!(is_answered(&known));
+        assert_eq!(reply_to(&known), "+PONG\r\n");
     }
 
     // More connections wait than one turn accepts.
@@ -236,10 +238,11 @@ fn a_resumed_server_reads_no_request_that_has_waited_for_it() {
     waiting.iter().for_each(ping);
     ELAPSED_US.fetch_add(3_600_000_000, Ordering::Relaxed);
     for (number, client) in waiting.iter().enumerate() {
-        assert!(!is_answered(client), "B4: client {number} is served after an hour");
+        assert_eq!(reply_to(client), "", "B4: client {number} is served after an hour");
     }
 
-    let new = connect();
-    ping(&new);
-    assert!(is_answered(&new));
+    let mut new = connect();
+    new.write_all(b"INFO\r\n").expect("room");
+    let info = reply_to(&new);
+    assert!(info.contains("total_commands_processed:3\r"), "B4: {info}");
 }
