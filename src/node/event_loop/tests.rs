@@ -241,8 +241,21 @@ fn a_resumed_server_reads_no_request_that_has_waited_for_it() {
         assert_eq!(reply_to(client), "", "B4: client {number} is served after an hour");
     }
 
-    let mut new = connect();
-    new.write_all(b"INFO\r\n").expect("room");
-    let info = reply_to(&new);
-    assert!(info.contains("total_commands_processed:3\r"), "B4: {info}");
+    let new = connect();
+    ping(&new);
+    assert_eq!(reply_to(&new), "+PONG\r\n");
+
+    // The suspension may also begin just after a request was decoded.
+    ping(&new);
+    let mut buffers = TurnBuffers::new();
+    let has_request =
+        |items: &[ReceivedItem]| items.iter().any(|item| matches!(item.received, Received::Resp(_)));
+    while !has_request(&buffers.received) {
+        wait(&mut poll, &mut buffers.events, Duration::from_millis(10)).expect("events");
+        let now = node.dispatch(&buffers.events, &mut buffers.received);
+        node.conns.receive(now, &mut buffers.received);
+    }
+    ELAPSED_US.fetch_add(3_600_000_000, Ordering::Relaxed);
+    node.time_of_reading(&Default::default(), &mut buffers.received);
+    assert!(!has_request(&buffers.received), "B4");
 }
