@@ -69,9 +69,7 @@ impl Listeners {
     /// Closes the connections that wait to be accepted, without reading them.
     pub(crate) fn turn_away_waiting(&mut self) {
         for listener in &self.all {
-            for _ in 0..MAX_BACKLOG {
-                let Ok(Some(_)) = self.spare.turn_away(&listener.socket) else { break };
-            }
+            listener.turn_away(&mut self.spare, MAX_BACKLOG);
         }
     }
 
@@ -104,16 +102,7 @@ impl Listeners {
                     if !std::mem::replace(&mut self.is_out_of_fds, true) {
                         log::warn!("{me} is out of file descriptors and refuses new connections: {e}");
                     }
-                    for _ in 0..MAX_ACCEPTS_PER_TURN {
-                        match self.spare.turn_away(&listener.socket) {
-                            Ok(Some(_)) => {}
-                            Ok(None) => break,
-                            Err(e) => {
-                                log::debug!("{me} could not refuse a connection: {e}");
-                                break;
-                            }
-                        }
-                    }
+                    listener.turn_away(&mut self.spare, MAX_ACCEPTS_PER_TURN);
                     listener.accept_at = Some(now + ACCEPT_BACKOFF);
                 }
             }
@@ -131,6 +120,20 @@ impl Drop for Listener {
 }
 
 impl Listener {
+    /// Closes up to `limit` waiting connections, even if the process is out of file descriptors.
+    fn turn_away(&self, spare: &mut SpareFd, limit: usize) {
+        for _ in 0..limit {
+            match spare.turn_away(&self.socket) {
+                Ok(Some(_)) => {}
+                Ok(None) => break,
+                Err(e) => {
+                    log::debug!("a connection could not be refused: {e}");
+                    break;
+                }
+            }
+        }
+    }
+
     /// Accepts up to [`MAX_ACCEPTS_PER_TURN`] connections. Returns the time at which to continue if
     /// more may be waiting.
     ///
