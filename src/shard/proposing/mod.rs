@@ -21,12 +21,12 @@ impl Shard {
     ) -> Result<(), ServerRefusal> {
         let admission = Admission::new(&self.settings, self.bank.account_map(), self.bank.rules().level);
         let mut size = admission.check(&blocks)?;
-        size.extra_work += self.bank.outcome_work(&blocks);
         // T3: the size of this request does not matter. A small one would otherwise overtake the
         // outcomes in a large one that was refused just before.
         if self.requests.bytes() >= self.settings.limits.queue_bytes {
             return Err(ServerRefusal::Busy);
         }
+        size.extra_work += self.bank.outcome_work(&blocks);
         let overdue = if size.posts > 0 {
             self.key_clock.request_tick_for_overdue(now, &blocks, &self.bank, &self.settings.limits)
         } else {
