@@ -235,7 +235,9 @@ fn a_resumed_server_reads_no_request_that_has_waited_for_it() {
 
     // More connections wait than one turn accepts.
     let waiting = Vec::from_iter([silent, known].into_iter().chain((0..100).map(|_| connect())));
-    waiting.iter().for_each(ping);
+    for client in &waiting {
+        ping(client);
+    }
     ELAPSED_US.fetch_add(3_600_000_000, Ordering::Relaxed);
     for (number, client) in waiting.iter().enumerate() {
         assert_eq!(reply_to(client), "", "B4: client {number} is served after an hour");

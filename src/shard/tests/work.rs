@@ -56,11 +56,14 @@ fn each_slot_is_charged_for_the_overdue_reservations_that_it_may_end() {
     open_entries(&mut shard, now, TODAY, vec![block(1, &requests)]);
     decide(&mut shard, now, 1);
 
+    let payment = |n: u64| block(n, &[Request::deposit(&n.to_string(), &account, Amount(1))]);
+    assert_eq!(open_entries(&mut shard, now, TODAY, (2000..2003).map(payment).collect()), [3]);
+    decide(&mut shard, now, 2);
+
     let later = now + Duration::from_millis(100);
     let mut open = Vec::new();
-    for n in 2 * HOLDS..2 * HOLDS + limits::WINDOW_SLOTS {
-        let payment = block(n, &[Request::deposit(&n.to_string(), &account, Amount(1))]);
-        open = open_entries(&mut shard, later, TODAY + 2_000_000_000, vec![payment]);
+    for n in 3000..3000 + limits::WINDOW_SLOTS {
+        open = open_entries(&mut shard, later, TODAY + 2_000_000_000, vec![payment(n)]);
     }
     assert_eq!(open.len(), TURN_WORK.div_ceil(HOLDS as usize * EXPIRY_WORK), "Q6: {open:?}");
 }
