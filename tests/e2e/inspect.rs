@@ -58,7 +58,8 @@ fn a_server_that_stops_at_once_lists_its_last_transfer() {
 
 #[test]
 fn the_log_of_a_killed_server_lists_its_last_transfer_or_says_that_it_may_lack_it() {
-    let mut all = Processes::builder().clusters(1).start();
+    let mut all =
+        Processes::builder().clusters(1).settings("[timeouts]\nelection_timeout_ms = 3600000").start();
     let leader = all.leader(1..=3);
     assert_eq!(Guest::of(&all, leader).ask("TRANSFER 1 2 3"), "+OK");
     all.kill(leader);

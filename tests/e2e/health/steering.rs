@@ -39,14 +39,15 @@ fn an_operator_moves_the_leader_to_any_server_that_is_up() {
     assert!(lead("C1").with_code(2).err.contains("S1 to S3"));
 }
 
+/// No timer of an election expires during this test, so S1 leads until it hands over.
 #[cfg_attr(feature = "full", test)]
 fn a_leader_whose_client_address_no_follower_reaches_hands_over() {
-    let mut bank = Watched::start(1, "");
+    let mut bank = Watched::start(1, "[timeouts]\nelection_timeout_ms = 3600000");
+    bank.move_leader(1);
     let nowhere = [(bank.port(1, CLIENT), free_ports(1)[0])];
     for server in 2..=3 {
         bank.restart_with(server, &nowhere);
     }
-    bank.move_leader(1);
     bank.all.running[0].as_mut().expect("it runs").complains_of("no follower reaches its client address");
     bank.answers(2, "TRANSFER 1 2 1", "+OK");
 }
