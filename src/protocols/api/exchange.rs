@@ -79,8 +79,9 @@ pub(super) enum ExchangeState {
     /// A write with an `Idempotency-Key` is in progress, which may have an [older form](posting).
     Keyed(Arc<Request>),
     /// The shard answered this post, which is in an older form, with the stamp of an earlier one.
-    /// The line of the earlier post is being read, to compare the hashes of their keys (A5).
-    ReplayedPost(Arc<Request>),
+    /// The line of the earlier post is being read, to compare the hashes of their keys (A5). If
+    /// they are equal, the post gets the shard's answer: the stamp, or a refusal for other fields.
+    ReplayedPost(Arc<Request>, Option<Box<Failure>>),
 }
 
 #[derive(Default)]
@@ -179,6 +180,11 @@ impl Exchange {
             (ExchangeState::Keyed(request), Failure::PostedWithoutKey(_)) => {
                 self.write(posting::older_form(request).into())
             }
+            (ExchangeState::Keyed(request), Failure::Differs(difference, _))
+                if posting::is_older_form(request) =>
+            {
+                self.read_first_post(request.clone(), difference.original, Some(Box::new(failure)))
+            }
             _ => ExchangeStep::Refuse(failure.into()),
         }
     }
@@ -221,13 +227,22 @@ impl Exchange {
         }
         if is_replay
             && let ExchangeState::Keyed(request) = &self.state
-            && request.labels.request_key().is_empty()
+            && posting::is_older_form(request)
         {
-            let read = posting::read_first_post(request, stamp);
-            self.state = ExchangeState::ReplayedPost(request.clone());
-            return ExchangeStep::ReadAsServer(read.into());
+            return self.read_first_post(request.clone(), stamp, None);
         }
         self.respond_with_stamp(stamp, is_replay)
+    }
+
+    fn read_first_post(
+        &mut self,
+        request: Arc<Request>,
+        stamp: Stamp,
+        refusal: Option<Box<Failure>>,
+    ) -> ExchangeStep {
+        let read = posting::read_first_post(&request, stamp);
+        self.state = ExchangeState::ReplayedPost(request, refusal);
+        ExchangeStep::ReadAsServer(read.into())
     }
 
     fn respond_with_stamp(&self, stamp: Stamp, is_replay: bool) -> ExchangeStep {
@@ -317,11 +332,12 @@ impl Exchange {
                     .with_status(Status::NotFound),
                 ),
             },
-            ExchangeState::ReplayedPost(request) => {
+            ExchangeState::ReplayedPost(request, refusal) => {
                 let Some(first) = page.entries.first() else {
                     return Some(ExchangeStep::Refuse(posting::first_post_unreadable()));
                 };
-                let checked = posting::check_same_key(request, first);
+                let checked = posting::check_same_key(request, first)
+                    .and_then(|()| refusal.take().map_or(Ok(()), |refusal| Err((*refusal).into())));
                 self.state = ExchangeState::Plain;
                 match checked {
                     Ok(()) => self.respond_with_stamp(first.stamp, true),
@@ -356,7 +372,7 @@ impl Exchange {
                 .chunk(&format!(": {}\n\n", json_line(&problem.to_json().parse().expect("it is JSON"))));
             let end = self.encoder.chunk("");
             (comment + &end).into()
-        } else if matches!(self.state, ExchangeState::ReplayedPost(_)) {
+        } else if matches!(self.state, ExchangeState::ReplayedPost(..)) {
             self.encoder.problem(&posting::first_post_unreadable())
         } else if self.account_is_in_path && problem.code() == Code::UnknownAccount {
             self.encoder.problem(&problem.with_status(Status::NotFound))

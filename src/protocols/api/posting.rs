@@ -15,6 +15,10 @@ pub(super) fn older_form(request: &Request) -> Request {
     request
 }
 
+pub(super) fn is_older_form(request: &Request) -> bool {
+    request.labels.request_key().is_empty()
+}
+
 /// Returns the read for the statement line of the post that took effect at `stamp`. Unlike a lookup
 /// of the reservation's key, it does not wait for later transactions of the account.
 pub(super) fn read_first_post(request: &Request, stamp: Stamp) -> Read {

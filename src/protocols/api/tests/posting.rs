@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::begin;
 use crate::calls::failure::Failure;
-use crate::ledger::{Entry, EntryKind, Page, Reading, Request, Stamp};
+use crate::ledger::{Difference, Entry, EntryKind, Field, Page, Reading, Request, Stamp};
 use crate::protocols::api::exchange::{Exchange, ExchangeStep};
 
 fn stamp() -> Stamp {
@@ -38,14 +38,18 @@ fn resent(key: &str) -> Exchange {
 }
 
 /// Returns the response to a post that its shard treats as a retry of the first one, once it is in
-/// its older form.
-fn second_post(first_key: &str, second_key: &str) -> Vec<u8> {
+/// its older form. The shard may find that the two differ in a `field`.
+fn second_post(first_key: &str, second_key: &str, field: Option<Field>) -> Vec<u8> {
     let mut line = Entry::new(stamp(), EntryKind::Post);
     line.annex.labels = post(first_key).1.labels.clone();
     let mut exchange = resent(second_key);
-    let ExchangeStep::ReadAsServer(mut read) = exchange.handle_stamp(stamp(), true) else {
-        panic!("no read")
+    let step = match field {
+        Some(field) => {
+            exchange.handle_failure(Failure::Differs(Difference { field, original: stamp() }, None))
+        }
+        None => exchange.handle_stamp(stamp(), true),
     };
+    let ExchangeStep::ReadAsServer(mut read) = step else { panic!("no read") };
     let page = Page { entries: vec![line], settled: stamp(), is_truncated: false };
     match exchange.handle_reading(&mut read, Reading::Page(page)) {
         Some(ExchangeStep::Respond(response)) => response,
@@ -65,7 +69,17 @@ fn a_post_in_its_older_form_is_compared_with_the_first_one() {
     for (first, second, expected) in
         [("one", "one", "200"), ("one", "\"one\"", "200"), ("one", "two", "409"), ("", "two", "409")]
     {
-        assert_eq!(status(&second_post(first, second)), expected, "A5: {first}, {second}");
+        assert_eq!(status(&second_post(first, second, None)), expected, "A5: {first}, {second}");
+    }
+}
+
+#[test]
+fn only_a_post_with_the_same_key_is_the_original_of_one_with_other_fields() {
+    for (first, is_original) in [("one", true), ("two", false), ("", false)] {
+        let response = String::from_utf8(second_post(first, "one", Some(Field::Memo))).expect("text");
+        assert_eq!(status(response.as_bytes()), "409", "{response}");
+        assert_eq!(response.contains("memo"), is_original, "A5: {response}");
+        assert_eq!(response.contains("posted without this Idempotency-Key"), !is_original, "A5: {response}");
     }
 }
 
