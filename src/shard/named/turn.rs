@@ -22,20 +22,23 @@ use crate::shard::{NamedMessage, Output, Shard};
 pub(crate) const STEP_DOWN_FOR_INDEX: &str =
     "its journal is incomplete, and it transfers leadership to another server";
 
-/// The end of the journal and the number of cuts (splits of the shard), before a slot is applied.
+/// The end of the journal, the number of cuts (splits of the shard) and the level of the rules,
+/// before a slot is applied.
 pub(in crate::shard) struct BeforeSlot {
     head: Anchor,
     cuts: usize,
+    level: u32,
 }
 
 impl Shard {
     pub(in crate::shard) fn before_slot(&self) -> BeforeSlot {
-        BeforeSlot { head: self.bank.ledger().head(), cuts: self.bank.ledger().map().cuts().len() }
+        let ledger = self.bank.ledger();
+        BeforeSlot { head: ledger.head(), cuts: ledger.map().cuts().len(), level: self.bank.rules().level }
     }
 
     /// Called after the bank has applied a slot.
     pub(in crate::shard) fn after_slot(&mut self, before: BeforeSlot, effects: &SlotEffects) {
-        let BeforeSlot { head, cuts } = before;
+        let BeforeSlot { head, cuts, level } = before;
         let slot = self.bank.applied();
         // G4: the child receives the cut only after a majority has confirmed it.
         let has_cut = self.bank.ledger().map().cuts().len() > cuts;
@@ -44,6 +47,13 @@ impl Shard {
             self.digest_comparison.report(slot, self.bank.digest());
         }
         self.services.journal.0.applied(slot, head, end, &effects.events);
+
+        // J3: a higher level looks for more uses of a key.
+        if self.bank.rules().level > level {
+            let mut requests = std::mem::take(&mut self.requests);
+            requests.restart_searches(|queued| self.key_search(&queued.blocks, &queued.size));
+            self.requests = requests;
+        }
     }
 
     /// Called after a snapshot has replaced the bank. The replaced state was confirmed up to the

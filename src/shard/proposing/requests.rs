@@ -8,6 +8,7 @@ use crate::bank::Bank;
 use crate::bank::command::{self, KeyFinding, ShardTime};
 use crate::base::config::Limits;
 use crate::base::config::limits::TURN_WORK;
+use crate::base::config::rules::HIGHEST_LEVEL;
 use crate::base::types::{ClientId, Slot, Time, Value};
 use crate::base::vec_map::VecMap;
 use crate::coordinator::message::{ServerRefusal, ShardResponse};
@@ -125,6 +126,7 @@ pub(crate) struct ProposedBatch {
     new_keys: usize,
     /// The size of the slot, and its work beyond that for its bytes (Q6).
     work: usize,
+    changes_rules: bool,
 }
 
 /// The writes that this leader has accepted and not answered: those that wait for a slot, and those
@@ -188,6 +190,13 @@ impl ProposalQueue {
         waiting.filter_map(|queued| Some((&queued.blocks, queued.search.as_mut()?)))
     }
 
+    /// Replaces the search of each queued request with the one that `search_for` returns.
+    pub(crate) fn restart_searches(&mut self, search_for: impl Fn(&QueuedRequest) -> Option<KeySearch>) {
+        for queued in &mut self.queue {
+            queued.search = search_for(queued);
+        }
+    }
+
     pub(crate) fn push(&mut self, queued: QueuedRequest) {
         self.bytes += queued.blocks.len();
         self.queue.push_back(queued);
@@ -211,9 +220,12 @@ impl ProposalQueue {
 
     /// Whether a change of the rules is queued, or is in an open slot.
     pub(crate) fn has_rule_change(&self) -> bool {
-        let proposed = self.batches.values().flat_map(|batch| &batch.requests).map(|one| one.requester);
-        let mut requesters = self.queue.iter().map(|queued| queued.requester).chain(proposed);
-        requesters.any(|requester| requester == ResponseTarget::Rules)
+        self.has_open_rule_change()
+            || self.queue.iter().any(|queued| queued.requester == ResponseTarget::Rules)
+    }
+
+    fn has_open_rule_change(&self) -> bool {
+        self.batches.values().any(|batch| batch.changes_rules)
     }
 
     /// Queues a block of the leader's own upkeep, such as one that raises the shard's time or
@@ -287,7 +299,12 @@ impl ProposalQueue {
         replica: &Replica,
         wall_time: Option<u64>,
     ) -> Option<&QueuedRequest> {
-        self.queue.front().filter(|queued| queued.is_ready(bank, replica, wall_time))
+        // J3: the level decides what a search looks for, and an open slot may raise it.
+        let may_be_raised = || {
+            bank.rules().level < HIGHEST_LEVEL && (self.has_open_rule_change() || !replica.phase1_decided())
+        };
+        let is_searchable = |queued: &QueuedRequest| queued.size.entries == 0 || !may_be_raised();
+        self.queue.front().filter(|queued| queued.is_ready(bank, replica, wall_time) && is_searchable(queued))
     }
 
     /// Remembers the requests of a proposed slot until it is applied.
@@ -324,13 +341,17 @@ impl BatchBuilder {
             opens: 0,
             new_keys: 0,
             work: 0,
+            changes_rules: false,
         };
         BatchBuilder { batch, bytes, last: None, sequences: 0 }
     }
 
     /// Counts `next` towards the slot's limits, and returns whether it fits. The first request
-    /// always fits.
+    /// always fits, and no entry of a named account fits behind a change of the rules (J3).
     pub(crate) fn reserve(&mut self, next: &QueuedRequest, limits: &Limits) -> bool {
+        if self.batch.changes_rules && next.size.entries > 0 {
+            return false;
+        }
         self.sequences += next.size.sequences;
         let work = self.batch.work + next.blocks.len() + next.size.extra_work;
         let is_full = self.sequences > command::MAX_SEQUENCES || work > limits.batch_bytes;
@@ -354,6 +375,7 @@ impl BatchBuilder {
         let QueuedRequest { requester, request, mut blocks, size, search, .. } = next;
         let batch = &mut self.batch;
         batch.opens += size.opens;
+        batch.changes_rules |= requester == ResponseTarget::Rules;
         if size.new_keys > 0 {
             let promised = queue.new_keys() + batch.new_keys;
             let capacity = limits.keys.saturating_sub(keys_in_use(bank) + promised);

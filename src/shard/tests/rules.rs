@@ -1,5 +1,6 @@
 //! Tests changes of the rules, and servers that do not support the new rules.
 
+use super::wall_clock::{TODAY, clock, open};
 use super::*;
 use crate::bank::{NewerRules, SlotEffects};
 use crate::base::config::rules::{HIGHEST_LEVEL, SERVING_LEVEL};
@@ -86,6 +87,48 @@ fn a_leader_of_an_old_log_serves_nobody_until_the_raise_is_applied() {
     decide(&mut shard, now, 3);
     assert_eq!(shard.bank().balance(AccountId(1)), Some(8));
     assert_eq!(shard.bank().sessions().capacity(), limits::MORE_SESSIONS);
+}
+
+/// Ends the searches that wait for the journal's reader, and returns their number.
+fn finish_searches(shard: &mut Shard) -> usize {
+    let mut finished = 0;
+    for (_, search) in shard.key_searches().0 {
+        search.indexed_to = Some(1);
+        finished += 1;
+    }
+    finished
+}
+
+#[test]
+fn a_request_is_searched_at_the_level_at_which_it_is_applied() {
+    for moment in ["queued with the raise", "behind an open raise", "behind an inherited raise"] {
+        let raise = |level| encoded(|out| command::put_level(out, Rules { level, ..SHARED }, ""));
+        let mut tail = vec![(Ballot::ZERO, raise(SERVING_LEVEL))];
+        tail.extend((moment == "behind an inherited raise").then(|| (Ballot::ZERO, raise(HIGHEST_LEVEL))));
+        let (mut shard, now) = elected(Bank::new(THREES, ShardId(1)), tail);
+        decide(&mut shard, now, 1);
+        if moment != "behind an inherited raise" {
+            // This slot allows more sessions.
+            decide(&mut shard, now, 2);
+        }
+        shard.take_journal_work(JournalProgress { indexed: 1, ..JournalProgress::default() });
+        let raised = shard.bank().applied().next();
+
+        let upgrades = [2, 3].map(|server| Input::Supports { server: NodeId(server), level: HIGHEST_LEVEL });
+        if moment == "behind an open raise" {
+            turn_of_many(&mut shard, now, upgrades.to_vec());
+        }
+        turn_of_many(&mut shard, now, vec![clock(S1, TODAY), clock(S2, TODAY), open()]);
+        assert_eq!((finish_searches(&mut shard), shard.bank().rules().level), (1, SERVING_LEVEL), "{moment}");
+        turn_of_many(&mut shard, now, upgrades.into());
+        assert_eq!(shard.requests.len(), 1, "J3: a request that is {moment} waits");
+
+        decide(&mut shard, now, raised.0);
+        assert_eq!(shard.bank().rules().level, HIGHEST_LEVEL);
+        assert_eq!(finish_searches(&mut shard), 1, "J3: a request that was {moment} is searched again");
+        turn(&mut shard, now, Input::TurnEnd);
+        assert_eq!(shard.requests.len(), 0, "{moment}");
+    }
 }
 
 #[test]
