@@ -1,5 +1,7 @@
 //! A doubt about money ends an import before it sends anything, and its flags settle it (L14).
 
+use std::ops::{Range, RangeInclusive};
+
 use shardpaxosbank::client::Bank;
 use shardpaxosbank::ledger::{Amount, Request};
 
@@ -258,20 +260,51 @@ fn a_row_whose_date_has_changed_is_not_paid_again() {
 #[test]
 fn a_key_that_a_spreadsheet_has_changed_does_not_pay_again() {
     let all = start();
-    let import = |keys: &[&str], flags: &[&str]| {
-        let rows: String = keys.iter().map(|key| format!("{key},world/EUR,a/EUR,5\n")).collect();
-        import_text(&all, &format!("key,from,to,amount\n{rows}"), &[&["--open-missing", "0"], flags].concat())
-    };
-    import(&["2026.10"], &[]).with_code(0);
-    assert_doubted(&all, &["\"2026.10\"", "--skip-similar-rows", "--allow-similar-rows"], || {
-        import(&["2026.1"], &[])
-    });
-    import(&["2026.1"], &["--skip-similar-rows"]).with_code(0);
-    assert_eq!(balance(&all, "a/EUR"), 5);
+    let spellings =
+        [("2026.10", "2026.1"), ("007", "7"), ("7", "007"), ("000000000000120", "120"), ("00", "0")];
+    for (number, (first, second)) in spellings.into_iter().enumerate() {
+        let account = format!("a{number}/EUR");
+        let import = |keys: &[&str], flags: &[&str]| {
+            let rows: String = keys.iter().map(|key| format!("{key},world/EUR,{account},5\n")).collect();
+            import_text(
+                &all,
+                &format!("key,from,to,amount\n{rows}"),
+                &[&["--open-missing", "0"], flags].concat(),
+            )
+        };
+        import(&[first], &[]).with_code(0);
+        assert_doubted(&all, &[&format!("{first:?}"), "--skip-similar-rows", "--allow-similar-rows"], || {
+            import(&[second], &[])
+        });
+        import(&[second], &["--skip-similar-rows"]).with_code(0);
+        assert_eq!(balance(&all, &account), 5);
 
-    for keys in [&["2026.1", "2026.10"][..], &["2026.10", "2026.1"], &["2026.1"], &["2026.10"]] {
-        import(keys, &[]).with_code(0);
-        assert_eq!(balance(&all, "a/EUR"), 10, "{keys:?}");
+        for keys in [&[second, first][..], &[first, second], &[second], &[first]] {
+            import(keys, &[]).with_code(0);
+            assert_eq!(balance(&all, &account), 10, "{keys:?}");
+        }
+    }
+}
+
+#[test]
+fn a_long_file_whose_ids_have_lost_their_zeros_pays_only_its_new_rows() {
+    let all = start();
+    for (number, booked) in [1..=1, 1200..=1200, 600..=602, 1..=1000].into_iter().enumerate() {
+        let account = format!("a{number}/EUR");
+        let import = |ids: RangeInclusive<usize>, width: usize, flags: &[&str]| {
+            let rows: String = ids.map(|id| format!("{id:0width$},world/EUR,{account},1\n")).collect();
+            import_text(
+                &all,
+                &format!("key,from,to,amount\n{rows}"),
+                &[&["--open-missing", "0"], flags].concat(),
+            )
+        };
+        import(booked.clone(), 6, &[]).with_code(0);
+        let refusal = import(1..=1200, 1, &[]).with_code(2);
+        assert!(refusal.err.contains(&format!("\"{:06}\"", booked.start())), "L14: {refusal:?}");
+
+        import(1..=1200, 1, &["--skip-similar-rows"]).with_code(0);
+        assert_eq!(balance(&all, &account), 1200, "L14: {booked:?}");
     }
 }
 
@@ -299,7 +332,7 @@ fn monthly_statements_with_ids_or_balances_need_no_further_flag() {
         ("11-30", -20),
         ("12-01", -5),
     ];
-    let file = |column: &str, range: std::ops::Range<usize>, is_newest_first: bool| {
+    let file = |column: &str, range: Range<usize>, is_newest_first: bool| {
         let line = |index: usize| {
             let balance: i64 = rows[..=index].iter().map(|row| row.1).sum();
             let cell = if column == "Balance" { balance.to_string() } else { format!("t{index}") };

@@ -13,7 +13,9 @@ use smol_str::SmolStr;
 
 use super::overlap::NewRow;
 use super::rows::{Row, is_respelling};
-use super::{CHUNK, Fate, Key, Record, describe, entries_under, key_of, of_keys, of_rows, other_field, undo};
+use super::{
+    CHUNK, Fate, Key, Record, describe, entries_under, key_of, of_keys, of_rows, other_field, undo, zeros,
+};
 use crate::client::{Bank, Error};
 use crate::ledger::{Account, Cause, Date, EntryKind, Request, Stamp};
 use crate::operate::import::keys::{self, original_key, stable_letters};
@@ -242,12 +244,13 @@ impl Comparison<'_> {
             }
         }
         self.find_keys(plan, chunk, false)?;
+        self.found.respelt.extend(zeros::find(self.bank, plan)?);
         self.compare_respelt_ids();
         Ok(())
     }
 
-    /// A spreadsheet turns the id `1.10` into `1.1`. But these may be two payments, which is
-    /// certain only if the file has both.
+    /// A spreadsheet turns the id `1.10` into `1.1`, and `007` into `7`. But these may be two
+    /// payments, which is certain only if the file has both.
     fn compare_respelt_ids(&mut self) {
         if self.found.respelt.is_empty() {
             return;

@@ -2,13 +2,14 @@
 //!
 //! Each entry that an import makes carries the fingerprint of its row, which `rows` computes, and
 //! its reversals inherit that. `check` compares a plan with the payments that have its fingerprints
-//! or its keys. `overlap` looks for payments that have neither, but may be the same ones. `undo`
-//! reverses the payments of a file.
+//! or its keys. `overlap` looks for payments that have neither, but may be the same ones, and
+//! `zeros` for those whose ids have other leading zeros. `undo` reverses the payments of a file.
 
 pub(super) mod check;
 mod overlap;
 pub(super) mod rows;
 pub(super) mod undo;
+mod zeros;
 
 use foldhash::HashMap;
 use smol_str::SmolStr;
