@@ -311,7 +311,14 @@ pub fn revoke_certificate(path: &Path, which: &str, scope: ChangeScope) -> Resul
              then revoke {serial}"
         )));
     }
-    let holder = subject.or(listed.flatten()).map(|subject| subject.to_string());
+    let subject = subject.or(listed.flatten());
+    if let Some(CertificateSubject::Server(server)) = subject {
+        crate::terminal::print::note(format_args!(
+            "Clients check no revocations, so a thief of this key can still pose as {server}; if it was stolen, \
+             also replace the authority, as docs/operating/security.md says"
+        ));
+    }
+    let holder = subject.map(|subject| subject.to_string());
     if holder.is_none() {
         crate::terminal::print::note(
             "No certificate here has this serial number, so check that it is complete and correct",

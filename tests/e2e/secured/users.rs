@@ -196,6 +196,11 @@ fn a_revoked_certificate_ends_and_its_user_stays() {
     let refusal = |which: &str| command(&all.0, &format!("cert revoke {which}")).with_code(2).err;
     assert!(refusal(&of_server.to_uppercase()).contains("S2 still uses this certificate"));
     assert!(refusal(&serial("ca.crt")).contains("of no server or user"));
+    let unused = all.0.dir.path().join("unused.crt");
+    fs::copy(all.file("certificates", "S2.crt"), &unused).expect("a file");
+    command(&all.0, "cert renew S2").with_code(0);
+    let said = command(&all.0, &format!("cert revoke {}", unused.display())).with_code(0).err;
+    assert!(said.contains("can still pose as S2"), "{said}");
     assert!(refusal(&stolen[1..]).contains("nor a serial number"));
     command(&all.0, "user add admin --role transfer").with_code(0);
     assert!(refusal(&serial("operator.crt")).contains("would lock out operator"));
