@@ -13,8 +13,8 @@ const LOWEST_HELD_LEVEL: i64 = 6;
 #[derive(Args)]
 pub struct HoldLevel {
     /// Keep the level from rising above this one, so that servers can go back to the release that
-    /// has it, which is 9 for 0.9.0. Servers remember this until `bank raise-level`. A server does
-    /// not start if its bank is below level 9 and held there.
+    /// has it; the changelog names each level. Servers remember this until `bank raise-level`. A
+    /// server does not start if its bank is below level 9 and held there.
     #[arg(long = "hold-level", value_name = "LEVEL", env = "BANK_HOLD_LEVEL")]
     #[arg(value_parser = clap::value_parser!(u32).range(LOWEST_HELD_LEVEL..=HIGHEST_LEVEL.into()))]
     pub level: Option<u32>,
