@@ -117,10 +117,14 @@ pub struct Restore {
     /// the new ones started, restore again.
     #[arg(long, value_name = "HEX", value_parser = cluster_id)]
     cluster_id: Option<u128>,
-    /// The certificates of the copied bank, if it is secured. Without them, the new bank gets a new
-    /// authority, and all clients need new files. A backup without cluster.toml needs them.
+    /// The certificates of the copied bank, if it is secured. Their users.toml knows which users
+    /// were removed after the backup.
     #[arg(long, value_name = "DIR", env = CERTIFICATES)]
     certificates: Option<PathBuf>,
+    /// Restore a secured bank without its certificates. All clients need new files, and users who
+    /// were removed after the backup can log in again with their passwords.
+    #[arg(long, conflicts_with = "certificates")]
+    new_authority: bool,
     /// The number of servers in each cluster of the new bank: 1, 3, 5, 7 or 9. By default, each
     /// cluster keeps its servers. Another number, or any number after `bank resize` or `bank
     /// replace`, renumbers the servers, so they get new certificates, and the directory of
@@ -135,14 +139,24 @@ pub struct Restore {
 
 impl Restore {
     pub fn run(self) -> Result<Exit, CommandError> {
-        let Restore { backup, to, until, numbered_from_image, cluster_id, certificates, servers, moves } =
-            self;
+        let Restore {
+            backup,
+            to,
+            until,
+            numbered_from_image,
+            cluster_id,
+            certificates,
+            new_authority,
+            servers,
+            moves,
+        } = self;
         let until = until.map(Moment::end).filter(|end| *end != Stamp::MAX);
         backup::restore(&RestoreArgs {
             from: backup,
             to,
             cluster_id,
             certificates,
+            new_authority,
             servers,
             moves,
             until,

@@ -41,7 +41,7 @@
 #
 # To restore a backup into the volumes, which loses what they hold:
 #
-#   sudo bank restore COPY --to new && sudo chown -R 999 new
+#   sudo bank restore COPY --to new --certificates certificates && sudo chown -R 999 new
 #   docker compose down --volumes
 #   for i in $(sudo ls new | sed -n 's/^S//p'); do
 #     docker compose run --rm --no-deps --entrypoint cp s$i -a /etc/bank/new/S$i/. /var/lib/bank || echo "S$i FAILED"

@@ -9,7 +9,7 @@
 #   kubectl patch statefulset bank -p '{"spec":{"template":{"spec":{"containers":[{"name":"bank","args":["sleep 3600"]}]}}}}'
 #   kubectl delete pod -l app=bank
 #   kubectl apply -f kubernetes-restore.yaml && kubectl wait --for=condition=Ready pod/bank-restore
-#   kubectl exec bank-restore -- bank restore /backup/latest --to /scratch/new
+#   kubectl exec bank-restore -- bank restore /backup/latest --to /scratch/new --new-authority
 #   now=$(date +%s)
 #   for i in $(kubectl exec bank-restore -- ls /scratch/new | sed -n 's/^S//p'); do
 #     pod=$(kubectl exec bank-restore -- grep "^S$i =" /scratch/new/cluster.toml | grep -Eo 'bank-[0-9]+' | head -n 1)
@@ -23,7 +23,8 @@
 #   kubectl create configmap bank --from-file=cluster.toml --dry-run=client -o yaml | kubectl apply -f -
 #   kubectl apply -f kubernetes.yaml && kubectl delete pod -l app=bank
 #
-# The servers keep their certificates. The new bank does not overwrite a backup of the old one, so move that aside:
+# The new authority stays unused, because the servers keep their certificates. The new bank does not overwrite a backup of
+# the old one, so move that aside:
 #
 #   kubectl exec bank-restore -- mv -T /backup/latest /backup/restored.$now && kubectl delete pod bank-restore
 #   kubectl patch cronjob bank-backup -p '{"spec":{"suspend":false}}'

@@ -36,7 +36,7 @@ fn nothing_is_open_while_it_is_renamed() {
         "backup --config bank --to online",
         "down bank",
         "backup bank --to offline",
-        "restore online --to restored",
+        "restore online --to restored --new-authority",
         "recover --config bank bank --to recovered --yes",
         "add bank C2",
     ] {

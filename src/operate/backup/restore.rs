@@ -32,6 +32,10 @@ use crate::terminal::print;
 use crate::terminal::print::layout::{count, joined, utc_time, whole_seconds};
 use crate::wal::{DirectoryIdentity, Disk, ExpectedIdentity, FileDisk, Wal};
 
+const NEEDS_CERTIFICATES: &str = "is of a secured bank; name the directory of its certificates with --certificates, so \
+                                  that users who were removed after the backup stay removed\n\
+                                  if that is lost, add --new-authority, and remove those users again";
+
 /// Arguments of `bank restore`.
 pub struct RestoreArgs {
     /// The directory of the backup.
@@ -41,6 +45,8 @@ pub struct RestoreArgs {
     pub cluster_id: Option<u128>,
     /// The directory with the certificates of the original bank.
     pub certificates: Option<PathBuf>,
+    /// Whether a secured bank may be restored without these certificates.
+    pub new_authority: bool,
     /// The number of servers in each cluster of the new bank, or `None` to keep the servers.
     pub servers: Option<u16>,
     /// A file of numbered accounts to move to other shards.
@@ -113,6 +119,9 @@ fn write_servers(args: &RestoreArgs, moves: Option<&MovesFile>) -> Result<Exit, 
     let cluster_id = cluster_id.unwrap_or_else(rand::random);
     let (StoredBackup { manifest, mut topology, banks, mut settings }, followed) =
         read_followed_backup(from)?;
+    if settings.shows_security() && certificates.is_none() && !args.new_authority {
+        return Err(CommandError::usage(NEEDS_CERTIFICATES).about(from.display()));
+    }
     let mut copied: Vec<(Slot, u64)> = banks.iter().map(|bank| (bank.applied(), bank.digest())).collect();
 
     let source = Source { dir: from, manifest: &manifest, followed: followed.as_ref() };

@@ -93,21 +93,10 @@ impl OldSettings {
         }
     }
 
-    /// Returns whether a configuration that has to be made up is that of a secured bank. Any sign
-    /// of security suffices, because a secured directory may lack the file that records it (J15).
-    ///
-    /// # Errors
-    ///
-    /// The bank is secured, and its certificates are not given.
-    fn secures_new_configuration(&self) -> Result<bool, CommandError> {
-        if self.certificates.is_none() && (self.is_secured || self.users.is_some()) {
-            return Err(CommandError::usage(format!(
-                "the backup is of a secured bank, and has no {}; name the directory of that bank's certificates with \
-                 --certificates",
-                configuration::DEFAULT
-            )));
-        }
-        Ok(self.certificates.is_some())
+    /// Whether the old bank was secured. Any sign of that suffices, because a secured directory may
+    /// lack the file that records it (J15).
+    pub(super) fn shows_security(&self) -> bool {
+        self.is_secured || self.users.is_some()
     }
 
     /// Checks that the configuration lists at least the `counted` clusters that have joined the
@@ -145,7 +134,7 @@ impl OldSettings {
         let (text, keeps_path) = match resized.as_ref().or(self.configuration.as_ref()) {
             Some(old) => self.rewrite(old, cluster_id, may_keep_path).or_failure("the old configuration")?,
             None => {
-                let tls = self.secures_new_configuration()?;
+                let tls = self.shows_security() || self.certificates.is_some();
                 (default_configuration(cluster_id, topology, roster, tls)?, false)
             }
         };

@@ -191,7 +191,7 @@ fn followers_and_exports_find_moved_servers_with_new_certificates() {
     follower.signal(libc::SIGHUP);
     follower.finish().with_code(130);
     let again = local.dir.path().join("again");
-    restore(&copy, &again).with_code(0);
+    run(&["restore", &text(&copy), "--to", &text(&again), "--new-authority"]).with_code(0);
     let restored = fs::read_to_string(again.join("cluster.toml")).expect("a file");
     assert!(restored.contains(&format!(":{}\"", base + 101)), "{restored}");
 }

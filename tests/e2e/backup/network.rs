@@ -140,7 +140,9 @@ fn a_secured_bank_comes_back_with_its_users_but_its_backup_has_no_key() {
 
     assert!(fs::read_to_string(format!("{copy}/users.toml")).expect("the users").contains("[shop]"));
 
-    let said = restore(Path::new(&copy), Path::new(&again)).with_code(0).out;
+    let refused = restore(Path::new(&copy), Path::new(&again)).with_code(2).err;
+    assert!(refused.contains("--certificates") && !Path::new(&again).exists(), "J15: {refused}");
+    let said = run(&["restore", &copy, "--to", &again, "--new-authority"]).with_code(0).out;
     assert!(said.contains("has a new authority") && said.contains(&format!("bank up {again}\n")), "{said}");
     assert!(said.contains("check `bank user list`") && !said.contains("bank user sync"), "{said}");
     run(&["up", &again]).with_code(0);

@@ -81,7 +81,7 @@ fn the_directory_of_the_founder_no_longer_passes_for_its_cluster() {
     run(&["audit", "--dirs", bank]).with_code(0);
 
     backup(bank.as_ref(), copy.as_ref()).with_code(0);
-    run(&["restore", &copy, "--to", &restored]).with_code(0);
+    run(&["restore", &copy, "--to", &restored, "--new-authority"]).with_code(0);
     assert_eq!(servers_in(&restored), [1, 2, 3, 4]);
     assert_serves(&restored, "5");
 

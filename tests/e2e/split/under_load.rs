@@ -212,7 +212,7 @@ fn a_secured_bank_grows_to_four_clusters_and_loses_nothing() {
     let [copy, again] = ["copy", "again"].map(|name| grown.local.dir.path().join(name).display().to_string());
     run(&["backup", "--config", &config, "--to", &copy]).with_code(0);
     grown.says("down", 0, "12 servers have stopped");
-    run(&["restore", &copy, "--to", &again]).with_code(0);
+    run(&["restore", &copy, "--to", &again, "--new-authority"]).with_code(0);
     let _stops = Stops(again.clone());
     run(&["up", &again]).with_code(0);
     check_books(&format!("{again}/cluster.toml"), &stamps);
