@@ -3,7 +3,7 @@
 use std::ops::{Range, RangeInclusive};
 
 use shardpaxosbank::client::Bank;
-use shardpaxosbank::ledger::{Amount, Request};
+use shardpaxosbank::ledger::{Amount, Request, Stamp};
 
 use super::imports::{PLAIN, import_statement};
 use super::{balance, paste};
@@ -261,7 +261,7 @@ fn a_row_whose_date_has_changed_is_not_paid_again() {
 fn a_key_that_a_spreadsheet_has_changed_does_not_pay_again() {
     let all = start();
     let spellings =
-        [("2026.10", "2026.1"), ("007", "7"), ("7", "007"), ("000000000000120", "120"), ("00", "0")];
+        [("2026.10", "2026.1"), ("007", "7"), ("7", "007"), (&format!("{:040}", 121), "121"), ("00", "0")];
     for (number, (first, second)) in spellings.into_iter().enumerate() {
         let account = format!("a{number}/EUR");
         let import = |keys: &[&str], flags: &[&str]| {
@@ -283,6 +283,32 @@ fn a_key_that_a_spreadsheet_has_changed_does_not_pay_again() {
             import(keys, &[]).with_code(0);
             assert_eq!(balance(&all, &account), 10, "{keys:?}");
         }
+    }
+}
+
+#[test]
+fn a_changed_key_is_noticed_after_an_undo_and_a_refund_and_by_an_undo() {
+    let all = start();
+    for (number, (first, second)) in [("3.10", "3.1"), ("0031", "31"), ("31", "0031")].into_iter().enumerate()
+    {
+        let account = format!("a{number}/EUR");
+        let import = |key: &str, flags: &[&str]| {
+            let rows = format!("{key},world/EUR,{account},5\n100,world/EUR,{account},1\n");
+            import_text(&all, &format!("key,from,to,amount\n{rows}"), flags)
+        };
+        for flags in [&["--open-missing", "0"][..], &["--undo"], &[], &["--undo"], &[]] {
+            import(first, flags).with_code(0);
+        }
+        let booked = format!("{first}~3");
+        assert_doubted(&all, &[&booked, "--skip-similar-rows"], || import(second, &[]));
+        assert_doubted(&all, &["may be booked as"], || import(second, &["--undo"]));
+
+        let bank = Bank::connect(&all.path).expect("a bank");
+        let paid = bank.lookup_key(&account.parse().expect("a name"), &booked).expect("its entries");
+        assert!(Guest::of(&all, 1).ask(&format!("REVERSE {}", paid[0].stamp)).parse::<Stamp>().is_ok());
+        assert_doubted(&all, &[&booked], || import(second, &[]));
+        import(second, &["--skip-similar-rows"]).with_code(0);
+        assert_eq!(balance(&all, &account), 1, "L14: the refund of {first} stays");
     }
 }
 

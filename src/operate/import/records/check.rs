@@ -180,7 +180,8 @@ impl Comparison<'_> {
             |record: &mut Record| id.is_some_and(|id| is_respelling(id, original_key(&record.entry.key)));
         let respelt = Vec::from_iter(records.extract_if(.., is_respelt));
         if records.is_empty() {
-            let paid = respelt.into_iter().filter(|record| record.fate == Fate::Paid);
+            let paid =
+                respelt.into_iter().filter(|record| matches!(record.fate, Fate::Paid | Fate::Reversed));
             self.found.respelt.extend(paid.map(|record| (line, record)));
         }
 

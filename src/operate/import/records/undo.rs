@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use foldhash::HashMap;
 
 use super::rows::{self, Row, RowHasher};
+use super::zeros::unpadded;
 use super::{CHUNK, Fate, Key, Record, describe, in_statement, is_imported, of_keys, of_rows};
 use crate::base::shell::shell_word;
 use crate::client::{Bank, Error};
@@ -196,7 +197,7 @@ fn suspects(
     }
 
     let cells = || rows.iter().flat_map(|(row, _)| texts(row).map(|text| (text, row.line)));
-    let ids = HashMap::from_iter(cells());
+    let ids = HashMap::from_iter(cells().map(|(text, line)| (unpadded(text), line)));
     let hashes = HashMap::from_iter(rows.iter().map(|(_, row)| (row.print.row, row.line)));
     let days = cells().flat_map(|(text, line)| dates.meanings(text).map(move |day| (Some(day), line)));
     let entries = || payments.values().map(|(_, record)| &record.entry);
@@ -207,7 +208,7 @@ fn suspects(
     let line_of = |entry: &Entry| {
         let by_row = entry.annex.labels.fingerprint().and_then(|print| hashes.get(&print.row));
         let lacks_id = is_derived(&entry.key) || !has_ids && is_imported(entry);
-        by_row.or(ids.get(original_key(&entry.key))).or(days.get(&entry.date).filter(|_| lacks_id))
+        by_row.or(ids.get(unpadded(original_key(&entry.key)))).or(days.get(&entry.date).filter(|_| lacks_id))
     };
 
     let mut suspects = BTreeMap::new();

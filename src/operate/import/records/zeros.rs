@@ -12,15 +12,22 @@ use smol_str::format_smolstr;
 use super::{CHUNK, Fate, Key, Record, of_keys};
 use crate::client::Bank;
 use crate::operate::csv::is_digits;
+use crate::operate::import::keys::{original_key, successor};
 use crate::operate::import::plan::{FileKind, ImportPlan, ImportStep};
 
-/// The number of digits that a spreadsheet keeps of a number.
-const MAX_DIGITS: usize = 15;
+/// The widest id that is tried. A reference of SEPA has at most 35 characters.
+const MAX_DIGITS: usize = 40;
 /// The sample is the first and the last row, and about this many at equal distances.
 const SAMPLE: u64 = 500;
 
 /// The lines of steps, each with a payment that equals it under another spelling of its id.
 type Respelt = Vec<(usize, Record)>;
+
+/// Returns an id without its leading zeros, if it is a number.
+pub(super) fn unpadded(id: &str) -> &str {
+    let zeros = id.len() - id.trim_start_matches('0').len();
+    if is_digits(id) { &id[zeros.min(id.len() - 1)..] } else { id }
+}
 
 pub(super) fn find(bank: &Bank, plan: &ImportPlan) -> Result<Respelt, Box<dyn Error>> {
     if plan.contents != FileKind::Transfers || plan.is_export || plan.derives_keys {
@@ -42,7 +49,7 @@ pub(super) fn find(bank: &Bank, plan: &ImportPlan) -> Result<Respelt, Box<dyn Er
     sample.extend(last);
 
     let sampled = with_widths(bank, &sample, &BTreeSet::from_iter(1..=MAX_DIGITS))?;
-    let widths = BTreeSet::from_iter(sampled.iter().map(|(_, record)| record.entry.key.len()));
+    let widths = BTreeSet::from_iter(sampled.iter().map(|(_, record)| original_key(&record.entry.key).len()));
     if widths.is_empty() {
         return Ok(Vec::new());
     }
@@ -64,16 +71,27 @@ fn with_widths(
     let mut spellings: Vec<(&ImportStep, Key)> = Vec::new();
     for step in steps {
         let Some(id) = step.request.key.as_deref().filter(|id| is_digits(id)) else { continue };
-        let digits = id.trim_start_matches('0');
+        let digits = unpadded(id);
         for width in widths.range(digits.len()..).filter(|width| **width != id.len()) {
             spellings.push((step, (step.request.account.clone(), format_smolstr!("{digits:0>width$}"))));
         }
     }
 
-    let records = of_keys(bank, &Vec::from_iter(spellings.iter().map(|(_, key)| key.clone())))?;
-    let same_payment = |(ImportStep { line, request }, key): &(&ImportStep, Key)| {
-        let record = records.get(key).filter(|record| record.fate == Fate::Paid)?;
-        (record.entry.transfers == *request.transfers).then(|| (*line, record.clone()))
-    };
-    Ok(spellings.iter().filter_map(same_payment).collect())
+    // A row that was undone and booked again has the successor of its key.
+    let mut found = Vec::new();
+    let mut generation = 1;
+    while !spellings.is_empty() {
+        let keys = Vec::from_iter(spellings.iter().map(|(_, key)| key.clone()));
+        let records = of_keys(bank, &keys)?;
+        generation += 1;
+        spellings.retain_mut(|(ImportStep { line, request }, key)| {
+            let Some(record) = records.get(key) else { return false };
+            if record.fate != Fate::Undone && record.entry.transfers == *request.transfers {
+                found.push((*line, record.clone()));
+            }
+            key.1 = successor(original_key(&key.1), generation);
+            record.fate != Fate::Paid
+        });
+    }
+    Ok(found)
 }
