@@ -121,9 +121,9 @@ pub struct Restore {
     /// were removed after the backup.
     #[arg(long, value_name = "DIR", env = CERTIFICATES)]
     certificates: Option<PathBuf>,
-    /// Restore a secured bank without its certificates. All clients need new files, and users who
-    /// were removed after the backup can log in again with their passwords.
-    #[arg(long, conflicts_with = "certificates")]
+    /// Restore a secured bank without its certificates, even if they are given. All clients need
+    /// new files, and users who were removed after the backup can log in again with passwords.
+    #[arg(long)]
     new_authority: bool,
     /// The number of servers in each cluster of the new bank: 1, 3, 5, 7 or 9. By default, each
     /// cluster keeps its servers. Another number, or any number after `bank resize` or `bank
@@ -155,7 +155,7 @@ impl Restore {
             from: backup,
             to,
             cluster_id,
-            certificates,
+            certificates: certificates.filter(|_| !new_authority),
             new_authority,
             servers,
             moves,

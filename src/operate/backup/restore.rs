@@ -32,8 +32,8 @@ use crate::terminal::print;
 use crate::terminal::print::layout::{count, joined, utc_time, whole_seconds};
 use crate::wal::{DirectoryIdentity, Disk, ExpectedIdentity, FileDisk, Wal};
 
-const NEEDS_CERTIFICATES: &str = "is of a secured bank; name the directory of its certificates with --certificates, so \
-                                  that users who were removed after the backup stay removed\n\
+const NEEDS_CERTIFICATES: &str = "is of a secured bank; name the directory of its certificates with --certificates, \
+                                  because its users.toml knows who was removed after the backup\n\
                                   if that is lost, add --new-authority, and remove those users again";
 
 /// Arguments of `bank restore`.

@@ -172,17 +172,27 @@ impl OldSettings {
             let completes = has_authority && !roster.lineups().is_empty();
             let has_new_servers = resized.is_some()
                 || (self.configuration.is_none() || completes) && !roster.servers().all(is_certified);
-            if has_new_servers && self.certificates.is_some() {
+            if let Some(old) = self.certificates.as_ref().filter(|_| has_new_servers) {
+                if !has_authority {
+                    let what = "has no ca.key to certify the new servers; add that file, or restore with --new-authority";
+                    return Err(CommandError::usage(what).about(old.display()));
+                }
                 certify_all_servers(&path, &dir.join(CERTIFICATES))?;
                 message += "The servers have new certificates there, because their numbers have changed.\n";
             }
         }
         if is_secured {
-            message += "Users who were removed after the backup may be back. Once the bank runs, ";
-            message += match self.certificates {
-                Some(_) => "`bank user sync` on the machine that removed them removes them again.\n",
-                // The new authority refuses the certificates of that machine.
-                None => "check `bank user list`, and remove them again.\n",
+            let known = self.certificates.as_ref().map(|dir| dir.join(users::FILE));
+            message += &match known {
+                Some(file) if file.exists() => format!(
+                    "Users who were removed after the backup stay removed if {} knows of that. If another machine \
+                     removed them,\ngive it the new configuration, and run `bank user sync` there once the bank runs.\n",
+                    file.display()
+                ),
+                // A new authority also refuses the certificates of the machine that removed them.
+                _ => "Users who were removed after the backup may be back. Once the bank runs, check `bank user list`, \
+                      and remove them again.\n"
+                    .into(),
             };
         }
         Ok(format!(

@@ -151,7 +151,17 @@ fn a_secured_bank_comes_back_with_its_users_but_its_backup_has_no_key() {
     run(&["down", &again]).with_code(0);
 
     run(&["restore", &copy, "--to", &same, "--certificates", &copy]).with_code(2);
-    run(&["restore", &copy, "--to", &same, "--certificates", &format!("{old}/certificates")]).with_code(0);
+    let certificates = format!("{old}/certificates");
+    let restore_with = |to: &str, servers| {
+        run(&["restore", &copy, "--to", to, "--certificates", &certificates, "--servers", servers])
+    };
+    assert!(restore_with(&same, "1").with_code(0).out.contains("stay removed"));
+    for name in ["ca.key", "users.toml"] {
+        fs::remove_file(Path::new(&certificates).join(name)).expect("a file");
+    }
+    let refused = restore_with(&format!("{same}-larger"), "3").with_code(2).err;
+    assert!(refused.contains(&format!("{certificates}: has no ca.key")), "{refused}");
+    assert!(restore_with(&format!("{same}-too"), "1").with_code(0).out.contains("may be back"));
     fs::remove_dir_all(&old).expect("the old bank");
     run(&["up", &same]).with_code(0);
     assert_eq!(as_shop(&["client", &same, "balance", "2"]).with_code(0).out, "13\n");
