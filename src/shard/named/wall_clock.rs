@@ -9,7 +9,7 @@
 //! request (L12). A leader therefore prefers its own clock while it *trusts* it. The trust begins
 //! when the clock is at most a fixed tolerance ahead of the majority, however slow the disks are.
 //! It ends when the clock leaves the server's timer behind, when no delay of the readings can
-//! explain its lead, or when that lead lasts.
+//! explain its lead, when that lead lasts, or when the cluster gets other members.
 //!
 //! A reading that has waited in a socket, for example while the leader was stalled, looks like a
 //! clock that was set back. A reading that lags behind the peer's previous reading, or behind this
@@ -19,6 +19,7 @@
 //! A leader without recent readings from a majority delays the requests that need the time. It
 //! could decide nothing without that majority anyway.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use smallvec::SmallVec;
@@ -89,6 +90,8 @@ pub(crate) struct WallClocks {
     unconfirmed: VecMap<NodeId, ClockReading>,
     /// While this server trusts its clock, the last reading of it that was within the tolerance.
     trusted: Option<ClockReading>,
+    /// The members with whose clocks this server has last compared its own.
+    members: BTreeSet<NodeId>,
     /// The beginning of the previous turn.
     last_turn: Time,
     /// The time at which this server next sends its reading to its peers.
@@ -176,6 +179,12 @@ impl WallClocks {
     /// Begins or ends the trust in this server's clock. Returns the clock's time while it is
     /// trusted. `majority` is the latest time that a majority of the clocks has reached.
     fn check_own_clock(&mut self, now: Time, majority: u64, settings: &CoreSettings) -> Option<u64> {
+        // The only member of a cluster always agrees with its majority, however wrong it is.
+        if self.members != settings.members {
+            self.members.clone_from(&settings.members);
+            self.trusted = None;
+        }
+
         let own = *self.readings.get(&settings.me)?;
         let time = own.estimate_at(now);
         if Duration::from_nanos(time.saturating_sub(majority)) <= tolerance(settings) {

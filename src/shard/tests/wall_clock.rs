@@ -496,6 +496,18 @@ fn a_lead_that_late_readings_could_explain_is_not_trusted_for_ever() {
 }
 
 #[test]
+fn the_trust_in_a_clock_ends_when_the_members_change() {
+    for lead_ms in [700, 1100, 10_000] {
+        let mut leader = Timekeeper::new();
+        let three = std::mem::replace(&mut leader.shard.settings.members, [S1].into());
+        assert_eq!(leader.greatest_lead(300, lead_ms, 0), Some(lead_ms as i64));
+
+        leader.shard.settings.members = three;
+        assert_eq!(leader.greatest_lead(300, lead_ms, 0), Some(0), "L4");
+    }
+}
+
+#[test]
 fn slow_disks_do_not_make_a_leader_trust_a_clock_that_is_ahead() {
     for lead_ms in [1000, 10_000] {
         let mut leader = Timekeeper::new();
