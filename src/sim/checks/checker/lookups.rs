@@ -19,9 +19,10 @@ impl Checker {
     pub(crate) fn is_lookup_consistent(&self, id: TxnId, committed: bool, found: Found) -> bool {
         let votes = |vote| self.all_of(id).any(|txn| txn.votes.values().any(|yes| *yes == vote));
         let closed = |shard| self.sessions.is_closed(shard, id.session);
+        let has_no = votes(false) || self.refused_reads.contains(&id);
         match found {
             Found::Committed => self.has_committed(id),
-            Found::Aborted(_) => !committed && (votes(false) || self.topology.roster().shards().all(closed)),
+            Found::Aborted(_) => !committed && (has_no || self.topology.roster().shards().all(closed)),
             Found::InDoubt => !committed && votes(true),
             Found::Finished => {
                 self.topology.roster().shards().any(|shard| self.sessions.is_expired(shard, id.session))

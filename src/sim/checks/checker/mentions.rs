@@ -184,9 +184,13 @@ impl Checker {
             }
             Command::Fence { range, .. } => (range, Vec::new(), None),
             Command::Reads(reads) => {
-                let answered =
-                    reads.range.seqs().zip(statuses).filter(|(_, status)| **status == TxnStatus::Committed);
-                self.logged_reads.extend(answered.map(|(seq, _)| reads.range.id(seq)));
+                for (seq, status) in reads.range.seqs().zip(statuses) {
+                    match status {
+                        TxnStatus::Committed => _ = self.logged_reads.insert(reads.range.id(seq)),
+                        TxnStatus::Contended => _ = self.refused_reads.insert(reads.range.id(seq)),
+                        _ => {}
+                    }
+                }
                 self.coverage.see_if(statuses.contains(&TxnStatus::Committed), Seen::LoggedRead);
                 return self
                     .coverage

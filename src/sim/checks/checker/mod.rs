@@ -102,6 +102,8 @@ pub struct Checker {
     client_ids: BTreeSet<TxnId>,
     /// The ids of the reads that a log has answered (O6).
     logged_reads: BTreeSet<TxnId>,
+    /// The logged reads that were put off, and so have left a NO in their registers.
+    refused_reads: BTreeSet<TxnId>,
     /// The client-chosen ids that were submitted before the bank had all accounts of their
     /// transfers.
     premature: BTreeSet<TxnId>,
@@ -172,6 +174,7 @@ impl Checker {
             txns: VecMap::new(),
             client_ids: BTreeSet::new(),
             logged_reads: BTreeSet::new(),
+            refused_reads: BTreeSet::new(),
             premature: BTreeSet::new(),
             transfers_of: VecMap::new(),
             transaction_of: VecMap::new(),
