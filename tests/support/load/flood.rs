@@ -23,10 +23,14 @@ pub fn long_name(number: usize) -> String {
     format!("{number:0digits$}/EUR")
 }
 
-/// The largest transaction between two accounts. It changes no balance.
+/// The largest transaction between two accounts. It changes no balance, and its refusal leaves no
+/// entry in the journal (L15).
 pub fn largest(one: &str, other: &str, key: usize) -> String {
     let pair = format!(" TRANSFER {one} {other} 1 TRANSFER {other} {one} 1");
-    array(&format!("TRANSACT {one} KEY large-{key}{}", pair.repeat(Transfer::MAX_PER_TRANSACTION / 2)))
+    array(&format!(
+        "TRANSACT {one} KEY large-{key} KEEPKEY{}",
+        pair.repeat(Transfer::MAX_PER_TRANSACTION / 2)
+    ))
 }
 
 /// Requests that a server has been sent. Nobody has opened their accounts, so they have no effect.
